@@ -8,7 +8,6 @@ use smr_integration::{Client, Cluster, Lab, Link, Rig, wait};
 use crate::moves::docker;
 
 const LIMIT: Duration = Duration::from_mins(2);
-const RESTRICTED: &str = "workers = \"restricted\"\n";
 
 /// Returns `far/NAME` on these nodes. `/` is its host name, and `/large` has 300 kB.
 fn web(name: &str, nodes: &str, fields: &str) -> String {
@@ -57,7 +56,7 @@ fn voters_400_ms_apart_replicate_and_survive_the_loss_of_the_third() -> Result<(
 fn a_worker_800_ms_away_joins_and_returns_after_an_outage() -> Result<()> {
     let Some(rig) = Rig::require_in_memory(2) else { return Ok(()) };
     rig.set_link(2, Link::far(800))?;
-    let mut cluster = Cluster::prepare(&rig, RESTRICTED)?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
     crate::workers::join(&mut cluster, 1)?;
 
     rig.cut(2)?;
@@ -73,7 +72,7 @@ fn workers_behind_two_routers_serve_run_commands_and_move_data_also_from_a_new_a
     for host in [2, 3] {
         rig.put_behind_nat(host, &[])?;
     }
-    let mut cluster = Cluster::prepare(&rig, RESTRICTED)?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
     for host in [2, 3] {
         // Two homes have the same private address.
         cluster[host].reconfigure(|text| text.replace(&rig[host].address(), "192.168.78.2"))?;

@@ -169,7 +169,7 @@ services:
 volumes: {data: {}}
 "#;
     let Some(rig) = Rig::require(2) else { return Ok(()) };
-    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
     crate::workers::join(&mut cluster, 1)?;
     let manager = &cluster[1];
     manager

@@ -260,7 +260,7 @@ mod main_flow {
 #[test]
 fn postgres_moves_among_a_manager_and_two_restricted_workers() -> Result<()> {
     let Some(rig) = Rig::require(3) else { return Ok(()) };
-    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
     crate::workers::join(&mut cluster, 1)?;
     let database = Postgres::start(&rig, &cluster[1], "")?;
     database.under_load(|| {

@@ -36,7 +36,7 @@ services:
 
 /// Forms a cluster on all hosts but the last, which gets the project.
 fn set_up(rig: &Rig, managers: u32) -> Result<(Cluster<'_>, Developer<'_>)> {
-    let mut cluster = Cluster::prepare(rig, "workers = \"restricted\"\n")?.without_last();
+    let mut cluster = Cluster::prepare(rig, "")?.without_last();
     crate::workers::join(&mut cluster, managers)?;
     let developer = Developer::new(rig.hosts().last().unwrap(), &smr_binary()?, &cluster[1])?;
     developer.write("compose.yaml", COMPOSE)?;

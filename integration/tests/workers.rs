@@ -17,10 +17,9 @@ const LIMIT: Duration = Duration::from_mins(1);
 /// Unknown names go to a closed port of the rig instead of the machine's resolver.
 const NO_UPSTREAM: &str = "[dns]\nupstreams = [\"10.77.0.1:5353\"]\n";
 
-/// Forms a cluster with restricted workers. The first `managers` hosts are its managers.
+/// Forms a cluster with workers. The first `managers` hosts are its managers.
 fn form<'rig>(rig: &'rig Rig, managers: u32, extra: &str) -> Result<Cluster<'rig>> {
-    let mut cluster =
-        Cluster::prepare(rig, &format!("workers = \"restricted\"\n{extra}{NO_UPSTREAM}"))?;
+    let mut cluster = Cluster::prepare(rig, &format!("{extra}{NO_UPSTREAM}"))?;
     join(&mut cluster, managers)?;
     Ok(cluster)
 }

@@ -91,7 +91,7 @@ impl Database {
             host.image(self.image)?;
             BackupServer::install_restic(host)?;
         }
-        let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+        let mut cluster = Cluster::prepare(&rig, "")?;
         crate::workers::join(&mut cluster, 1)?;
         let on_workers = "  placement: {constraints: [node.role == worker]}\n";
         cluster[1].apply(&server.target("allowWorkers: true"))?;

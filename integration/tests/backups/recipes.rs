@@ -222,7 +222,7 @@ fn everything_is_lost() -> Result<()> {
         rig[host].image("postgres")?;
         BackupServer::install_restic(&rig[host])?;
     }
-    let mut lost = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    let mut lost = Cluster::prepare(&rig, "")?;
     lost.bootstrap()?;
     fs::write(
         rig[2].dir().join("token"),

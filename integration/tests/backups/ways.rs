@@ -117,25 +117,27 @@ fn sftp_and_rest_servers_are_targets_that_plain_restic_can_read() -> Result<()> 
 }
 
 #[test]
-fn a_restricted_worker_gets_only_a_target_that_allows_it() -> Result<()> {
+fn a_service_with_a_backup_starts_only_on_a_worker_that_gets_its_target() -> Result<()> {
     let Some(mut rig) = Rig::require(2) else { return Ok(()) };
     let server = BackupServer::start(rig.add_bare_machine(9)?, &rig.address_of(9), rig.dir())?;
     BackupServer::install_restic(&rig[2])?;
-    let mut cluster =
-        Cluster::prepare(&rig, "workers = \"restricted\"\n[alerts]\nafter = \"1s\"\n")?;
+    let mut cluster = Cluster::prepare(&rig, "[alerts]\nafter = \"1s\"\n")?;
     crate::workers::join(&mut cluster, 1)?;
     let manager = &cluster[1];
     manager.apply(&server.target(""))?;
-    manager.apply(
-        &(files("schedule: '* * * * *', mode: live")
-            + "  placement: {constraints: [node.role == worker]}\n"),
-    )?;
-    wait_output(manager, &["alerts", "-o", "json"], "allowWorkers", true)?;
+    let service = files("schedule: '* * * * *', mode: live")
+        + "  placement: {constraints: [node.role == worker]}\n";
+    manager.ok(&["apply", &manager.file("files.yaml", &service)?])?;
+    wait_output(manager, &["inspect", "containers/shop/shop-files-1"], "allowWorkers", true)?;
+    assert!(cluster.running("shop-")?.is_empty());
+
     manager.apply(&server.target("allowWorkers: true"))?;
     wait_output(manager, &["operation", "ls", "-o", "json"], "is complete", true)?;
-    wait_output(manager, &["alerts", "-o", "json"], "allowWorkers", false)?;
     manager.apply(&server.target(""))?;
-    wait_output(manager, &["alerts", "-o", "json"], "allowWorkers", true)
+    wait_output(manager, &["alerts", "-o", "json"], "allowWorkers", true)?;
+
+    manager.ok(&["node", "label", "n2", "io.smr.backup-targets=ops/offsite"])?;
+    wait_output(manager, &["alerts", "-o", "json"], "allowWorkers", false)
 }
 
 #[test]
@@ -145,7 +147,7 @@ fn a_restore_onto_another_node_stops_the_running_replica() -> Result<()> {
     for host in rig.hosts() {
         BackupServer::install_restic(host)?;
     }
-    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
     crate::workers::join(&mut cluster, 1)?;
     let (manager, replica) = (&cluster[1], "shop/shop-files-1");
     manager.apply(&server.target("allowWorkers: true"))?;

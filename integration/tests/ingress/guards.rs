@@ -49,7 +49,7 @@ fn shell(dir: &Path, script: &str) -> Result<()> {
 #[test]
 fn a_browser_logs_in_as_in_the_guide_through_a_manager_and_an_edge_worker() -> Result<()> {
     let Some(rig) = Rig::require(2) else { return Ok(()) };
-    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
     crate::workers::join(&mut cluster, 1)?;
     let node = &cluster[1];
     node.ok(&["node", "label", "n2", "io.smr.edge=true"])?;

@@ -21,7 +21,7 @@ pub(super) fn update_standby(client: &Client, name: &str) -> Result<()> {
 #[test]
 fn a_standby_outlasts_a_dropped_mount_a_prune_and_a_rename() -> Result<()> {
     let Some(rig) = Rig::require(2) else { return Ok(()) };
-    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
     crate::workers::join(&mut cluster, 1)?;
     let client = &cluster[1];
     client.apply(&files("old", "data", STANDBY))?;

@@ -13,7 +13,7 @@ use super::{
 #[test]
 fn after_a_power_cut_the_standby_has_its_moment_and_the_old_data_is_kept() -> Result<()> {
     let Some(rig) = Rig::require(3) else { return Ok(()) };
-    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
     crate::workers::join(&mut cluster, 1)?;
     let fields =
         "standby: {node: n3, every: 1h}\n  placement: {constraints: [node.role == worker]}";

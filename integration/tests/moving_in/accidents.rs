@@ -195,7 +195,7 @@ fn a_database_that_is_still_stopping_when_its_node_restarts_is_started_again() -
 #[test]
 fn a_restricted_worker_that_loses_its_manager_brings_the_old_containers_back_alone() -> Result<()> {
     let Some(rig) = Rig::require(2) else { return Ok(()) };
-    let mut cluster = Cluster::prepare(&rig, "workers = \"restricted\"\n")?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
     workers::join(&mut cluster, 1)?;
     // The commands go to the manager, and `docker` to the worker's engine.
     let shell = Shell::new(&rig[2], &cluster[1])?;

@@ -75,14 +75,14 @@ fn two_hosts_form_a_swarm_hand_it_over_and_part() {
     assert_refused(second, &line, "1 object(s) of its own");
     ok(second, "network rm mine");
     assert_eq!(ok(second, &line), "This node joined a swarm as a worker.");
-    assert_eq!(state(second), "active/false/2");
-    assert!(second.ok(&["node", "ls"]).unwrap().contains("n1"));
+    assert!(state(second).starts_with("active/false/"));
+    assert_refused(second, "node ls", "not a swarm manager");
     wait_for_nodes(first, "n1/Ready/Leader n2/Ready/");
 
     ok(first, "node update --label-add disk=ssd --availability drain n2");
-    assert_eq!(ok(second, "node ls -f node.label=disk=ssd --format {{.Availability}}"), "Drain");
+    assert_eq!(ok(first, "node ls -f node.label=disk=ssd --format {{.Availability}}"), "Drain");
     ok(first, "node update --label-rm disk --availability active n2");
-    assert_eq!(ok(second, "node inspect self -f {{.Spec.Labels}}"), "map[]");
+    assert_eq!(ok(first, "node inspect n2 -f {{.Spec.Labels}}"), "map[]");
     assert_refused(first, "node rm n2", "is not down");
     assert_refused(first, "node demote n1", "last manager");
     assert_refused(first, "swarm leave", "--force");
@@ -141,7 +141,7 @@ fn a_swarm_survives_failed_joins_crashes_and_a_new_ca() {
     assert_refused(&third, &old_line, "token");
     // The cluster admits the node, and then cannot reach it.
     let unreachable =
-        format!("{} --advertise-addr {}", join_line(&first, "worker"), rig.address_of(9));
+        format!("{} --advertise-addr {}", join_line(&first, "manager"), rig.address_of(9));
     assert_refused(&third, &unreachable, "the node is as it was before");
     assert_eq!((cluster_id(&third), state(&third).as_str()), (alone, "inactive/false/0"));
     third.ok(&["ps"]).unwrap();
@@ -161,7 +161,7 @@ fn a_swarm_survives_failed_joins_crashes_and_a_new_ca() {
         node.wait_ready().unwrap();
     }
     wait_for(&third, "node ls --format {{.Status}}", "Ready Ready Ready");
-    assert_eq!(join_line(&first, "worker").split(' ').nth(3), unreachable.split(' ').nth(3));
+    assert_eq!(join_line(&first, "manager").split(' ').nth(3), unreachable.split(' ').nth(3));
 
     let authority = ok(&first, "swarm ca");
     ok(&second, "swarm ca --rotate --detach");

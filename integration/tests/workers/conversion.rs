@@ -1,8 +1,16 @@
-//! Trusted workers become restricted ones and back, and the data key is replaced.
-
-use std::{sync::mpsc, thread};
+//! Managers become workers and back, trusted workers are upgraded, and the data key is replaced.
 
 use super::*;
+
+/// Waits until `smrctl status` lists a problem with this text, or no longer does.
+fn wait_problem(client: &smr_integration::Client, text: &str, is_listed: bool) -> Result<()> {
+    wait(&format!("`{text}` to be listed: {is_listed}"), LIMIT, || {
+        let status = client.smrctl(&["status", "-o", "json"]).unwrap();
+        let report: Value = serde_json::from_str(&status.stdout).map_err(|_| status.stderr)?;
+        let problems = report["problems"].to_string();
+        if problems.contains(text) == is_listed { Ok(()) } else { Err(problems) }
+    })
+}
 
 /// Waits until a manager has no note with this text.
 fn wait_no_note(manager: &Node, text: &str) -> Result<()> {
@@ -33,16 +41,9 @@ fn promote_and_demote_restart_no_container() -> Result<()> {
     let (manager, worker) = (&cluster[1], &cluster[2]);
     manager.apply(&site("b", 2, 8002))?;
     let before = started(&rig[2]);
-    let command = "smrctl cluster settings workers=restricted";
-    let health = manager.smrctl(&["health"])?;
-    assert!(health.code == 0 && health.stderr.contains(command), "{health:?}");
-    assert!(manager.docker(&["info"])?.stderr.contains(command));
-    for (line, is_restricted) in [
-        ("cluster settings workers=restricted", true),
-        ("node promote n2", false),
-        ("node demote n2", true),
-        ("cluster settings workers=trusted", false),
-    ] {
+    manager.ok(&["cluster", "settings", "workers=restricted"])?;
+    assert_ne!(manager.smrctl(&["cluster", "settings", "workers=trusted"])?.code, 0);
+    for (line, is_restricted) in [("node promote n2", false), ("node demote n2", true)] {
         let old_key = data_key(manager);
         manager.ok(&line.split(' ').collect::<Vec<_>>())?;
         wait_restricted(worker, is_restricted).context(line)?;
@@ -52,12 +53,11 @@ fn promote_and_demote_restart_no_container() -> Result<()> {
         let exec = ["exec", "containers/b/b-web-1", "--", "cat", "/www/secret"];
         wait("exec", LIMIT, || manager.ok(&exec).map_err(|it| it.to_string()))?;
         assert_eq!(started(&rig[2]), before, "{line}");
-        assert_eq!(
-            manager.smrctl(&["health"])?.stderr.contains(command),
-            line.ends_with("trusted")
-        );
+        wait_problem(manager, "smrctl cert rotate-ca", is_restricted)?;
     }
-    Ok(())
+    assert!(!manager.ok(&["node", "inspect", "n2"])?.contains("io.smr.edge"));
+    manager.ok(&["cert", "rotate-ca"])?;
+    wait_problem(manager, "smrctl cert rotate-ca", false)
 }
 
 #[test]
@@ -98,105 +98,108 @@ fn a_new_data_key_restarts_nothing_and_opens_old_backups() -> Result<()> {
     Ok(())
 }
 
-mod from_198f035 {
-    use smr_integration::{released_binary, smr_binary};
+mod from_5864003 {
+    use std::{sync::mpsc, thread};
+
+    use smr_integration::{BackupServer, released_binary, smr_binary};
 
     use super::*;
+    use crate::backups::operate;
 
-    /// Requests a host's own replica until `work` ends. Fails if a request does.
-    fn under_load(host: &Lab, url: &str, work: impl FnOnce() -> Result<()>) -> Result<()> {
-        let (end, ended) = mpsc::channel::<()>();
+    /// Visits `shop.test` through every node until `work` ends. Fails if a request does.
+    fn under_visitor(rig: &Rig, work: impl FnOnce() -> Result<()>) -> Result<()> {
+        let visit = |host: u32| {
+            let target = format!("shop.test:443:{}", rig[host].address());
+            let options = ["-kf", "-m", "20", "--fail-early", "--rate", "20/s", "--resolve"];
+            rig[1].curl(&[&options[..], &[&target, "https://shop.test/secret?[1-5]"]].concat())
+        };
+        for host in 1..=3 {
+            wait("the route", LIMIT, || visit(host).map_err(|error| error.to_string()))?;
+        }
+
         thread::scope(|scope| {
-            let load = scope.spawn(move || {
-                while ended.try_recv() == Err(mpsc::TryRecvError::Empty) {
-                    host.curl(&["-f", "--fail-early", "--rate", "20/s", &format!("{url}?[1-10]")])?;
-                }
-                Ok(())
-            });
+            let start = |host| {
+                let (end, ended) = mpsc::channel::<()>();
+                let visitor = scope.spawn(move || {
+                    while ended.try_recv() == Err(mpsc::TryRecvError::Empty) {
+                        visit(host)?;
+                    }
+                    Ok(())
+                });
+                (end, visitor)
+            };
+            let (ends, visitors): (Vec<_>, Vec<_>) = (1..=3).map(start).unzip();
             let result = work();
-            drop(end);
-            result.and(load.join().unwrap())
+            drop(ends);
+            visitors.into_iter().try_for_each(|visitor| visitor.join().unwrap()).and(result)
         })
     }
 
-    /// Kills the leader, and starts it again once another one leads.
-    fn kill_leader(cluster: &mut Cluster) -> Result<()> {
-        let leader = cluster.leader(1)?;
-        cluster.node(leader).kill()?;
-        wait("another leader", LIMIT, || match cluster.leader(leader % 3 + 1) {
-            Ok(new) if new != leader => Ok(()),
-            other => Err(format!("{other:?}")),
-        })?;
-        cluster.node(leader).restart()
-    }
-
     #[test]
-    fn a_released_cluster_is_converted_under_load() -> Result<()> {
-        let Some(rig) = Rig::require(5) else { return Ok(()) };
-        let released = released_binary("198f035")?;
+    fn an_upgrade_restricts_trusted_workers_and_takes_nothing_from_the_site() -> Result<()> {
+        let Some(mut rig) = Rig::require(3) else { return Ok(()) };
+        let server = BackupServer::start(rig.add_bare_machine(9)?, &rig.address_of(9), rig.dir())?;
+        BackupServer::install_restic(&rig[2])?;
+        let released = released_binary("5864003")?;
         let mut cluster = Cluster::prepare_binary(&rig, &released, NO_UPSTREAM)?;
         for node in cluster.nodes() {
             node.install_private_binary(&released)?;
         }
-        join(&mut cluster, 3)?;
-        cluster.wait_voters(3)?;
-        cluster[1].apply(&format!("{}---{}", site("d", 4, 8004), site("e", 5, 8005)))?;
-        let url = format!("http://{}:8004/data/id", rig[4].address());
-        let (id, before) = (rig[4].curl(&[&url])?, [started(&rig[4]), started(&rig[5])]);
-        let [old, new] = ["old", "new"].map(|it| rig.dir().join(it).display().to_string());
-        smr(&cluster[1], &["backup", "create", &old])?;
-        let old_key = data_key(&cluster[4]);
-        let held = ["node.pem", "admin.pem"].map(|it| rig.dir().join(it).display().to_string());
-        fs::copy(cluster[4].data_dir().join("pki/node.pem"), &held[0])?;
-        let contexts = smr_pki::ContextStore::open(cluster[4].dir().join("home/.smrctl/contexts"));
-        contexts.get("n4")?.credentials()?.save(Path::new(&held[1]))?;
-        let objects = format!("https://{}:1443/api/v1/objects", rig[1].address());
-        let accepted = || {
-            held.iter().filter(|it| rig[4].curl(&["-kf", "--cert", it, &objects]).is_ok()).count()
-        };
-        assert_eq!(accepted(), 2);
+        let manifests = format!("[bootstrap]\nmanifests = {:?}\n", rig.dir().join("manifests"));
+        fs::create_dir(rig.dir().join("manifests"))?;
+        cluster[3].reconfigure(|config| format!("{config}{manifests}"))?;
+        join(&mut cluster, 1)?;
 
-        under_load(&rig[4], &url, || {
-            let restrict = ["cluster", "settings", "workers=restricted"];
+        // The database runs an image that only its worker has.
+        let maker = rig[2].docker().run("maker", "busybox:latest", &["touch", "/own"])?;
+        rig[2].docker().call("POST", &format!("/containers/{maker}/wait"), None)?;
+        let commit = format!("/commit?container={maker}&repo=own&tag=latest");
+        rig[2].docker().call("POST", &commit, Some(&json!({})))?;
+        rig[2].docker().remove(&maker)?;
+        let database = site("db", 2, 8002).replace("image: busybox", "image: own");
+        cluster[1].apply(&server.target(""))?;
+        cluster[1].apply(&(database + "  backup: {to: ops/offsite, mode: live}\n"))?;
+        cluster[1].apply(&(site("shop", 1, 8001) + "  routes: [shop.test]\n"))?;
+        operate(&cluster[1], "backup", "db/web", &[])?;
+        let replicas = || {
+            let all = rig.hosts().iter().flat_map(|host| started(host));
+            all.filter(|(name, _)| !name.contains(".helper")).collect::<Vec<_>>()
+        };
+        let before = replicas();
+
+        // A laptop that was set up on a worker, and talks to that worker.
+        let api = format!("{}:1443", rig[2].address());
+        let exported = cluster[2].ok(&["context", "export", "--api", &api])?;
+        let import = ["context", "import", "--name", "laptop"].into_iter();
+        cluster[1].ok(&import.chain(exported.split_whitespace()).collect::<Vec<_>>())?;
+        cluster[1].ok(&["context", "switch", "n1"])?;
+        let laptop = |line: &str| {
+            cluster[1].ok(&format!("--context laptop {line}").split(' ').collect::<Vec<_>>())
+        };
+
+        under_visitor(&rig, || {
             let binary = smr_binary()?.display().to_string();
             cluster[1].ok(&["upgrade", &binary, "--node", "n1"])?;
-            for client in cluster.nodes().iter().map(|it| it.dir().join("bin/smrctl")) {
-                fs::remove_file(&client)?;
-                std::os::unix::fs::symlink(&binary, client)?;
-            }
-            let refused = cluster[1].smrctl(&restrict)?;
-            assert!(refused.code != 0 && refused.stderr.contains("node `n"), "{refused:?}");
+            wait_problem(&cluster[1], "smrctl upgrade", true)?;
             cluster[1].ok(&["upgrade", &binary])?;
-            cluster.node(5).kill()?;
-            cluster[1].ok(&restrict)?;
-            kill_leader(&mut cluster)?;
-            wait_no_note(&cluster[1], "still being restricted")?;
-            kill_leader(&mut cluster)?;
-            wait_restricted(&cluster[4], true)?;
-            kill_leader(&mut cluster)?;
+            wait_restricted(&cluster[2], true)?;
+            wait_problem(&cluster[1], "bootstrap.manifests", true)?;
             wait_no_note(&cluster[1], "data key")?;
-            cluster.node(5).spawn()?;
-            wait_restricted(&cluster[5], true)?;
-            cluster.wait_ready_of(&[1], &[1, 2, 3, 4, 5])?;
-            assert!(cluster[1].smrctl(&["health"])?.stderr.contains("cert rotate-ca"));
-            cluster[1].ok(&["cert", "rotate-ca", "begin"])?;
-            kill_leader(&mut cluster)?;
-            cluster[1].ok(&["cert", "rotate-ca"])?;
-            wait_no_note(&cluster[1], "rotate-ca")
+            cluster.wait_ready_of(&[1], &[1, 2, 3])
         })?;
-        assert_eq!([started(&rig[4]), started(&rig[5])], before);
-        wait_page(&rig[5], &format!("http://{}:8004/data/id", rig[5].address()), id.trim())?;
+        assert_eq!(replicas(), before);
+        assert!(laptop("get secret/vault/db --reveal")?.contains("secret-of-db"));
+        operate(&cluster[1], "backup", "db/web", &[])?;
+        assert!(rig[1].docker().call("GET", "/images/json", None)?.to_string().contains("own:"));
 
-        // Nothing that the worker had works any more.
-        assert_eq!(accepted(), 0);
-        smr(&cluster[1], &["backup", "create", &new])?;
-        assert!(
-            !opens(&cluster[1], &new, &old_key) && opens(&cluster[1], &new, &data_key(&cluster[1]))
-        );
-        (1..=3).try_for_each(|number| cluster.node(number).stop())?;
-        smr(&cluster[1], &["backup", "restore", &old, "--force"])?;
-        cluster.node(1).restart()?;
-        assert!(cluster[1].ok(&["get", "secret/vault/d", "--reveal"])?.contains("secret-of-d"));
+        cluster[3].reconfigure(|config| config.replace(&manifests, ""))?;
+        cluster.node(3).stop()?;
+        cluster.node(3).spawn()?;
+        wait_restricted(&cluster[3], true)?;
+        wait_problem(&cluster[1], "smrctl cert rotate-ca", true)?;
+        cluster[1].ok(&["cert", "rotate-ca", "--force"])?;
+        wait_problem(&cluster[1], "trust/", false)?;
+        assert_ne!(cluster[1].smrctl(&["--context", "laptop", "ps"])?.code, 0);
         Ok(())
     }
 }

@@ -111,7 +111,6 @@ fn after_swarm_init_and_join_a_worker_has_only_its_own_secrets() -> Result<()> {
         (Node::start(&rig[1], &config("n1"))?, Node::start(&rig[2], &config("n2"))?);
     let docker = |node: &Node, line: &str| node.docker_ok(&line.split(' ').collect::<Vec<_>>());
     docker(&manager, &format!("swarm init --advertise-addr {}", rig[1].address()))?;
-    manager.ok(&["cluster", "settings", "workers=restricted"])?;
     let token = docker(&manager, "swarm join-token -q worker")?;
     let joined = docker(&worker, &format!("swarm join --token {token} {}:2377", rig[1].address()));
     assert_eq!(joined.with_context(|| worker.log())?, "This node joined a swarm as a worker.");
@@ -175,7 +174,7 @@ fn after_swarm_init_and_join_a_worker_has_only_its_own_secrets() -> Result<()> {
         "node label n2 zone=safe",
         "node promote n2",
         "node drain n1",
-        "cluster settings workers=trusted",
+        "cluster settings voters=1",
         "exec containers/docker/docker-far-1 -- true",
     ] {
         let output = worker.smrctl(&line.split(' ').collect::<Vec<_>>())?;

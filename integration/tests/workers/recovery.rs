@@ -84,7 +84,7 @@ fn workers_keep_their_containers_and_newer_data_through_a_restore() -> Result<()
 #[test]
 fn a_worker_ignores_a_rehearsal_and_follows_a_restore_on_another_machine() -> Result<()> {
     let Some(rig) = Rig::require(4) else { return Ok(()) };
-    let mut cluster = Cluster::prepare(&rig, &format!("workers = \"restricted\"\n{NO_UPSTREAM}"))?;
+    let mut cluster = Cluster::prepare(&rig, NO_UPSTREAM)?;
     cluster.bootstrap()?;
     for worker in [2, 3] {
         fs::write(

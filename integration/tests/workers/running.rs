@@ -138,7 +138,7 @@ fn a_worker_gets_images_from_managers_and_cannot_plant_one() -> Result<()> {
 #[test]
 fn an_upgrade_and_a_new_ca_reach_a_worker() -> Result<()> {
     let Some(rig) = Rig::require(2) else { return Ok(()) };
-    let mut cluster = Cluster::prepare(&rig, &format!("workers = \"restricted\"\n{NO_UPSTREAM}"))?;
+    let mut cluster = Cluster::prepare(&rig, NO_UPSTREAM)?;
     for node in cluster.nodes() {
         node.install_private_binary(&smr_integration::smr_binary()?)?;
     }

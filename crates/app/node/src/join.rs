@@ -184,7 +184,6 @@ async fn request_join(
                     client.join(request).await
                 }
                 Err(error) if is_retryable(&error) => Err(error),
-                Err(error) if config.cluster.restricts_workers => Err(error),
                 // The member is an older one, or it refuses the join too and says why.
                 Err(_) => client.join(request).await,
             };
@@ -237,13 +236,9 @@ async fn check_host(
     let is_worker = requirements
         .role
         .map_or(config.cluster.role == smr_config::NodeRole::Worker, |it| it == NodeRole::Worker);
-    if config.cluster.restricts_workers
-        && is_worker
-        && requirements.workers != WorkerTrust::Restricted
-    {
+    if is_worker && requirements.workers != WorkerTrust::Restricted {
         bail!(
-            "the cluster would give this worker all its secrets, which `cluster.workers = \"restricted\"` forbids; run \
-             `smrctl cluster settings workers=restricted` on a manager first"
+            "the cluster has nodes older than 0.7, and would give this worker all its secrets; run `smrctl upgrade` first"
         );
     }
     smr_network::check_range_for_join(config, &requirements.overlay_cidr).await?;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
-use smr_cluster_admin::ControlExt as _;
-use smr_control::{Actor, Control, Error, Reflector};
-use smr_keyspace::{CLUSTER_SETTINGS, DATA_KEY, DATA_KEY_REPORTS, MEMBERS, NODES};
+use smr_cluster_admin::{ControlExt as _, Conversion};
+use smr_control::{Control, Error, Reflector};
+use smr_keyspace::{DATA_KEY, DATA_KEY_REPORTS, MEMBERS};
 use smr_peer::Peers;
-use smr_wire::{ClusterSettingsPatch, WorkerTrust};
+use tokio::{sync::Mutex, time::Instant};
 
+/// How long a worker stays trusted for the sake of its images. It could offer one and never send it.
+const IMAGES_TIMEOUT: Duration = Duration::from_mins(15);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Runs `step` after every change, and again shortly until it returns `Ok(true)`. Never returns.
@@ -46,35 +47,29 @@ pub(crate) async fn follow(control: Control, peers: Peers) {
 
 /// Converts workers and advances rotations, as the leader of `term`.
 pub(crate) async fn lead(control: Control, term: u64) {
-    let ranges =
-        [CLUSTER_SETTINGS.range(), MEMBERS.range(), DATA_KEY.range(), DATA_KEY_REPORTS.range()];
-    repeat("convert workers or rotate the data key", control.reflector(ranges), async move || {
-        let has_voter = control.admin().convert_workers(Timestamp::now()).await?;
-        let reencrypt = async {
-            while smr_workers::reencrypt(&control, term).await? {}
-            Ok(())
-        };
-        control.admin().advance_data_key(reencrypt).await?;
-        Ok(!has_voter)
-    })
-    .await;
-}
-
-/// Turns the setting on for `cluster.workers = "restricted"`, once all members support it.
-pub(crate) async fn restrict_workers(control: Control) {
-    let changes = control.reflector([CLUSTER_SETTINGS.range(), NODES.range()]);
-    repeat("restrict the workers", changes, async move || {
-        if control.settings()?.workers == WorkerTrust::Restricted {
-            return Ok(true);
-        }
-        let patch = ClusterSettingsPatch { workers: Some(WorkerTrust::Restricted), ..Default::default() };
-        match control.admin().patch_settings(&patch, &Actor::node(control.node_name())).await {
-            Err(error @ Error::OlderMember { .. }) => {
-                tracing::warn!(%error, "`cluster.workers` takes effect once all nodes are upgraded");
-                Ok(true)
-            }
-            outcome => outcome.map(|_| true),
-        }
-    })
-    .await;
+    let convert = async {
+        let (changes, control) = (control.reflector([MEMBERS.range()]), control.clone());
+        let waiting_since = Mutex::new(None);
+        repeat("convert workers", changes, async move || {
+            let mut since = waiting_since.lock().await;
+            let is_patient = since.get_or_insert_with(Instant::now).elapsed() < IMAGES_TIMEOUT;
+            let outcome = control.admin().convert_workers(is_patient).await;
+            since.take_if(|_| !matches!(outcome, Ok(Conversion::WaitsForImages)));
+            Ok(outcome? == Conversion::Done)
+        })
+        .await;
+    };
+    let rotate = async {
+        let ranges = [MEMBERS.range(), DATA_KEY.range(), DATA_KEY_REPORTS.range()];
+        let (changes, control) = (control.reflector(ranges), control.clone());
+        repeat("rotate the data key", changes, async move || {
+            let reencrypt = async {
+                while smr_workers::reencrypt(&control, term).await? {}
+                Ok(())
+            };
+            control.admin().advance_data_key(reencrypt).await.map(|()| true)
+        })
+        .await;
+    };
+    tokio::join!(convert, rotate);
 }

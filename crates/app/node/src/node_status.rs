@@ -180,7 +180,8 @@ pub(crate) async fn run(
             definitions: smr_model::DEFINITIONS_VERSION,
             pack_keys: pack_keys.clone(),
             dashboard: dashboard.clone(),
-            restricts_workers: config.cluster.restricts_workers,
+            restricts_workers: true,
+            manager_keys: crate::worker::manager_keys(&config).map(str::to_owned).collect(),
         };
         let mut stored = control.put_node(&node).await.map(drop);
         if stored.is_ok() && is_known && !start_reported {

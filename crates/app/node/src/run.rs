@@ -161,7 +161,7 @@ async fn node(
     };
     let mut owner = Owner { cluster: record.cluster.clone(), node: record.id.to_string() };
     if record.worker {
-        turn_off_manager_parts(&mut config);
+        worker::turn_off_manager_parts(&mut config);
     } else {
         worker::delete_mirror(&config)?;
     }
@@ -233,21 +233,6 @@ async fn node(
         tracing::info!("stopped; containers keep running");
     }
     result
-}
-
-/// Turns off what would need the whole keyspace, on a restricted worker.
-fn turn_off_manager_parts(config: &mut Config) {
-    let gitops = &mut config.gitops;
-    for (name, is_set) in [
-        ("gitops.repository", gitops.repository.take().is_some()),
-        ("gitops.webhook_secret_file", gitops.webhook_secret_file.take().is_some()),
-        ("bootstrap.manifests", config.bootstrap.manifests.take().is_some()),
-    ] {
-        if is_set {
-            tracing::warn!("this node is a restricted worker; ignoring `{name}`");
-        }
-    }
-    config.dashboard.listen.clear();
 }
 
 /// Resolves when the store stops unexpectedly, for example after a disk failure. The node must then
@@ -462,9 +447,6 @@ async fn serve(
         spawn(Box::pin(take_overs.resume()));
         spawn(Box::pin(key_rotation::follow(control.clone(), peers.clone())));
         spawn(Box::pin(async move { controllers.alerting.notify_without_leader(peers).await }));
-        if config.cluster.restricts_workers {
-            spawn(Box::pin(key_rotation::restrict_workers(control.clone())));
-        }
     }
     spawn(Box::pin(swarm::clean_up_later(config.clone())));
     if !is_clear {

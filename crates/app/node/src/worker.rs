@@ -91,6 +91,27 @@ impl Worker {
     }
 }
 
+/// Returns the keys of the configuration that are set, and that need the whole keyspace.
+pub(crate) fn manager_keys(config: &Config) -> impl Iterator<Item = &'static str> + use<> {
+    let keys = [
+        ("gitops.repository", config.gitops.repository.is_some()),
+        ("gitops.webhook_secret_file", config.gitops.webhook_secret_file.is_some()),
+        ("bootstrap.manifests", config.bootstrap.manifests.is_some()),
+        ("dashboard.listen", !config.dashboard.listen.is_empty()),
+    ];
+    keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key))
+}
+
+/// Unsets the [`manager_keys`].
+pub(crate) fn turn_off_manager_parts(config: &mut Config) {
+    for key in manager_keys(config) {
+        tracing::warn!("this node is a worker; ignoring `{key}`");
+    }
+    (config.gitops.repository, config.gitops.webhook_secret_file) = (None, None);
+    config.bootstrap.manifests = None;
+    config.dashboard.listen.clear();
+}
+
 /// Returns the file of the key for secrets: in memory, beside the socket or the secrets' files.
 fn volatile_key(config: &Config) -> Option<PathBuf> {
     let socket = &config.docker_api.socket;

@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
 use smr_control::{Actor, ClusterError, Error, Transaction};
-use smr_keyspace::{CLUSTER_SETTINGS, MEMBERS, NODE_SETTINGS, NODES, REMOVED};
-use smr_model::Member;
+use smr_keyspace::{MEMBERS, NODE_SETTINGS, NODES, REMOVED};
+use smr_model::{Member, NodeRole};
 use smr_pki::{Identity, Role, request_key_id};
 use smr_state::Revision;
 use smr_wire::{JoinRequest, JoinRequirements, JoinResponse, Secret};
@@ -28,7 +28,7 @@ impl ClusterAdmin<'_> {
     /// # Errors
     /// [`ClusterError::MayNotJoin`] for other roles, [`ClusterError::TokenRefused`],
     /// [`ClusterError::NodeNameTaken`], [`ClusterError::AlreadyMember`],
-    /// [`ClusterError::LacksFeature`],
+    /// [`ClusterError::LacksFeature`], [`Error::OlderMember`] if a worker would be trusted,
     /// [`ClusterError::NodeOnLoopback`], [`ClusterError::NoAuthorities`], [`ClusterError::Pki`].
     pub async fn join(
         self,
@@ -48,6 +48,9 @@ impl ClusterAdmin<'_> {
                 let token = self.token_of(caller, now)?;
                 self.check_feature_level(request.feature_level).await?;
                 let member = self.pending_member(tx, request, &key_id, token.as_ref(), now)?;
+                if member.role == NodeRole::Worker {
+                    self.end_trust_in_workers().await?;
+                }
                 let set = self.authorities_in(tx)?;
                 let subject = subject(request, &member)?;
                 let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
@@ -145,7 +148,6 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<Member, Error> {
         tx.require(MEMBERS.unchanged_since(tx.start_revision()));
-        let settings = tx.get(&CLUSTER_SETTINGS)?.unwrap_or_default();
         let members = self.control.members()?;
         if let Some(old) = members.iter().find(|member| member.key_id == key_id) {
             // The epoch counts the starts of a node.
@@ -158,7 +160,7 @@ impl ClusterAdmin<'_> {
             let role = token.map_or(old.role, |(token, _)| token.role);
             tx.require(MEMBERS.key(old.id).exists());
             // One that got the data key before is converted by the leader, like any other.
-            let restricted = old.restricted && settings.restricts(role);
+            let restricted = old.restricted && role == NodeRole::Worker;
             return Ok(Member { peer, api, role, restricted, ..old.clone() });
         }
         check_reachable(&request.peer, &members)?;
@@ -190,7 +192,7 @@ impl ClusterAdmin<'_> {
             peer: request.peer.clone(),
             api: request.api.clone(),
             role,
-            restricted: settings.restricts(role),
+            restricted: role == NodeRole::Worker,
             key_id: key_id.to_owned(),
             epoch: 0,
             joined: now,

@@ -35,3 +35,4 @@ pub use data_key::open_retired_keys;
 pub use nodes::RemovedNode;
 pub use registration::{MemberFacts, Registration, RegistrationRefused};
 pub use swarm::SwarmRecord;
+pub use workers::{Conversion, Exposure, Obstacle};

@@ -8,7 +8,7 @@ use smr_keyspace::{
     AUTHORITIES, CERTIFICATES, DATA_KEY_REPORTS, HEALTH, HOST_RESERVATIONS, INSTANCES, INVENTORIES,
     MEMBERS, NODE_SETTINGS, NODES, RemovedMember, TRUST, VOLUMES,
 };
-use smr_model::{Availability, Health, Member, NodeHealth, NodeRole, NodeSettings};
+use smr_model::{Availability, Health, Member, NodeHealth, NodeRole, NodeSettings, TrustedFor};
 use smr_pki::Identity;
 use smr_state::{Op, Revision};
 use smr_wire::{CertificateInfo, NodePatch, NodeView};
@@ -23,7 +23,7 @@ use crate::{
 /// Maximum number of labels that administrators can set on a node.
 const MAX_LABELS: usize = 64;
 /// How long the leader gets to take a vote away, which may include a transfer of leadership.
-const DEMOTION_TIMEOUT: Duration = Duration::from_secs(15);
+const ROLE_CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Interval for checking the voters; the store has no event for their changes.
 const VOTERS_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -65,6 +65,27 @@ impl ClusterAdmin<'_> {
         based_on: Option<Revision>,
         actor: &Actor,
     ) -> Result<NodeView, Error> {
+        self.change_node(id_or_name, patch, based_on, None, actor).await
+    }
+
+    /// Takes the vote from this node, but leaves it a manager's rights, with which it removes itself.
+    ///
+    /// # Errors
+    /// [`ClusterError::LastVoter`].
+    pub async fn begin_leaving(self, actor: &Actor) -> Result<NodeView, Error> {
+        let patch = NodePatch { role: Some(NodeRole::Worker), ..NodePatch::default() };
+        let name = self.control.node_name();
+        self.change_node(name, &patch, None, Some(TrustedFor::Leaving), actor).await
+    }
+
+    async fn change_node(
+        self,
+        id_or_name: &str,
+        patch: &NodePatch,
+        based_on: Option<Revision>,
+        trusted_for: Option<TrustedFor>,
+        actor: &Actor,
+    ) -> Result<NodeView, Error> {
         check_labels(patch)?;
         patch.machine.as_ref().map_or(Ok(()), crate::machine_access::check)?;
         if patch.role == Some(NodeRole::Voter) {
@@ -79,7 +100,8 @@ impl ClusterAdmin<'_> {
                 let (settings_key, member_key) = (NODE_SETTINGS.key(id), MEMBERS.key(id));
                 let (old, seen) =
                     self.control.row_with_revision(&settings_key)?.unwrap_or_default();
-                let new = patched(&old, patch)?;
+                let mut new = patched(&old, patch)?;
+                new.trusted_for = trusted_for.or(new.trusted_for);
                 let member = self.control.row_with_revision(&member_key)?;
                 if let Some(based_on) = based_on {
                     let joined = member.as_ref().map_or(0, |(_, revision)| *revision);
@@ -142,12 +164,21 @@ impl ClusterAdmin<'_> {
 
     /// Waits until a worker has lost its vote. Returns `false` if it still has one after a timeout.
     pub async fn wait_until_not_voter(self, id: u64) -> bool {
-        let demoted = async {
-            while self.control.store().status().voters.contains(&id) {
+        self.wait_for_raft(|raft| !raft.voters.contains(&id)).await
+    }
+
+    /// Waits until a promoted worker gets the whole state. Returns `false` if it does not after a timeout.
+    pub async fn wait_until_manager(self, id: u64) -> bool {
+        self.wait_for_raft(|raft| raft.voters.contains(&id) || raft.learners.contains(&id)).await
+    }
+
+    async fn wait_for_raft(self, is_done: impl Fn(&smr_store::StoreStatus) -> bool) -> bool {
+        let done = async {
+            while !is_done(&self.control.store().status()) {
                 tokio::time::sleep(VOTERS_POLL_INTERVAL).await;
             }
         };
-        tokio::time::timeout(DEMOTION_TIMEOUT, demoted).await.is_ok()
+        tokio::time::timeout(ROLE_CHANGE_TIMEOUT, done).await.is_ok()
     }
 
     /// Permanently removes a node and deletes its records. Its id is never reused. Its certificates
@@ -309,6 +340,11 @@ pub(crate) fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSetti
         new.labels.remove(label);
     }
     new.labels.extend(patch.labels.clone());
+    // Docker's clients send the present role with every change, which must not end a worker's wait.
+    new.trusted_for = old.trusted_for.filter(|reason| match (reason, patch.role) {
+        (_, None) | (TrustedFor::Upgrade, Some(NodeRole::Worker)) => true,
+        (_, Some(_)) => false,
+    });
     new.machine = patch.machine.clone().or(new.machine);
     if new.labels.len() > MAX_LABELS {
         let value = format!("{} labels", new.labels.len());

@@ -7,9 +7,10 @@
 
 use jiff::Timestamp;
 use smr_control::{Actor, Error};
-use smr_keyspace::{CLUSTER_ID, INSTANCES, MEMBERS, REMOVED, RemovedMember};
+use smr_keyspace::{CLUSTER_ID, CLUSTER_SETTINGS, INSTANCES, MEMBERS, REMOVED, RemovedMember};
 use smr_model::{Member, NodeRole};
 use smr_state::Txn;
+use smr_wire::{ClusterSettings, WorkerTrust};
 
 use crate::{ClusterAdmin, addresses::check_own_addresses};
 
@@ -120,9 +121,14 @@ impl ClusterAdmin<'_> {
         self.control.strict_barrier().await?;
         if self.control.members()?.is_empty() {
             let member = facts.first_member(id, now);
+            let (settings, seen) =
+                self.control.row_with_revision(&CLUSTER_SETTINGS)?.unwrap_or_default();
+            let settings = ClusterSettings { workers: WorkerTrust::Restricted, ..settings };
             let mut txn = Txn::new()
                 .when(REMOVED.key(id).absent())
                 .when(MEMBERS.key(id).unchanged(0))
+                .when(CLUSTER_SETTINGS.unchanged(seen))
+                .then(CLUSTER_SETTINGS.put(&settings))
                 .then(MEMBERS.key(id).put(&member))
                 .then(INSTANCES.key(id).put_raw(facts.instance.as_str()));
             // Data from single-node versions may have a cluster id but no member.

@@ -2,7 +2,7 @@
 
 use smr_control::{Actor, Error};
 use smr_keyspace::CLUSTER_SETTINGS;
-use smr_wire::{ClusterSettings, ClusterSettingsPatch};
+use smr_wire::{ClusterSettings, ClusterSettingsPatch, WorkerTrust};
 
 use crate::ClusterAdmin;
 
@@ -17,13 +17,13 @@ impl ClusterAdmin<'_> {
         actor: &Actor,
     ) -> Result<ClusterSettings, Error> {
         check(patch)?;
+        if patch.workers.is_some() {
+            self.end_trust_in_workers().await?;
+        }
         self.control
             .update("cluster settings", async |tx| {
                 let old = tx.get(&CLUSTER_SETTINGS)?.unwrap_or_default();
                 let new = patched(&old, patch);
-                if new.workers != old.workers {
-                    self.check_worker_trust(new.workers, tx)?;
-                }
                 if new != old {
                     tx.put(&CLUSTER_SETTINGS, &new);
                     tx.event(self.control.cluster_event(
@@ -45,7 +45,7 @@ fn patched(old: &ClusterSettings, patch: &ClusterSettingsPatch) -> ClusterSettin
         voters: patch.voters.unwrap_or(old.voters),
         rebalance: patch.rebalance.unwrap_or(old.rebalance),
         moves_per_minute: patch.moves_per_minute.unwrap_or(old.moves_per_minute),
-        workers: patch.workers.unwrap_or(old.workers),
+        workers: old.workers,
         down_after_millis: match patch.down_after_millis {
             Some(0) => None,
             Some(millis) => Some(millis),
@@ -70,6 +70,10 @@ fn check(patch: &ClusterSettingsPatch) -> Result<(), Error> {
         {
             let allowed = "1000 to 600000 (10 minutes), or 0 to remove the override";
             invalid("downAfterMillis", n.to_string(), allowed)
+        }
+        ClusterSettingsPatch { workers: Some(WorkerTrust::Trusted), .. } => {
+            let allowed = "`restricted`; promote a node that needs the whole state";
+            invalid("workers", "trusted".to_owned(), allowed)
         }
         _ => Ok(()),
     }

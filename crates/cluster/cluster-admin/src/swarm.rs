@@ -75,6 +75,12 @@ impl ClusterAdmin<'_> {
         Ok(self.control.commit_with_event(txn, event).await?.is_some())
     }
 
+    /// Creates the record unless it exists. A cluster that `smrctl` formed has none, and would look
+    /// inactive to Docker's clients once only one member remains.
+    pub async fn keep_swarm_active(self, actor: &Actor, now: Timestamp) -> Result<(), Error> {
+        self.put_swarm(SwarmRecord::default(), 0, actor, now).await.map(drop)
+    }
+
     /// Revokes the join tokens and deletes the record.
     pub async fn end_swarm(self, actor: &Actor, now: Timestamp) -> Result<(), Error> {
         for role in [NodeRole::Worker, NodeRole::Voter] {

@@ -157,7 +157,7 @@ impl Control {
                 });
             }
             let home = if object.home == 0 { first } else { object.home };
-            workloads.extend(workload(&object.definition, &object.inputs, home, replicas));
+            workloads.extend(self.workload(&object.definition, &object.inputs, home, replicas));
         }
         let names = self.node_names()?;
         let cluster = Cluster { now, nodes, workloads };
@@ -400,7 +400,22 @@ impl Control {
                 ..Replica::default()
             });
         }
-        view.cluster.workloads.extend(workload(definition, inputs, home, replicas));
+        view.cluster.workloads.extend(self.workload(definition, inputs, home, replicas));
+    }
+
+    fn workload(
+        &self,
+        definition: &Definition,
+        inputs: &GenerationInputs,
+        home: u64,
+        replicas: Vec<Replica>,
+    ) -> Option<Workload> {
+        let (meta, spec) = (&definition.meta, containers(definition)?);
+        let workload = Workload::new(&meta.group, &meta.name, &meta.labels, home, spec)
+            .with_max_moves(Some(0))
+            .with_replicas(replicas)
+            .with_image_platforms(inputs.common_platforms(definition));
+        Some(workload.withholding(spec.backup_target().filter(|it| !self.allows_workers(it))))
     }
 
     /// Returns the definition of a replica that the rollout has not reached yet, or `None` if the
@@ -461,19 +476,6 @@ fn standalone_member(status: &NodeStatus) -> Member {
         epoch: 0,
         joined: status.started_at,
     }
-}
-
-fn workload(
-    definition: &Definition,
-    inputs: &GenerationInputs,
-    home: u64,
-    replicas: Vec<Replica>,
-) -> Option<Workload> {
-    let spec = containers(definition)?;
-    let meta = &definition.meta;
-    let workload =
-        Workload::new(&meta.group, &meta.name, &meta.labels, home, spec).with_max_moves(Some(0));
-    Some(workload.with_replicas(replicas).with_image_platforms(inputs.common_platforms(definition)))
 }
 
 fn containers(definition: &Definition) -> Option<&ContainersSpec> {

@@ -200,6 +200,7 @@ fn placeholder_status(member: &Member) -> NodeStatus {
         labels: BTreeMap::new(),
         started_at: member.joined,
         restricts_workers: false,
+        manager_keys: Vec::new(),
         rolls_restarts: false,
         encrypts_variables: false,
         lists_volumes: false,

@@ -35,6 +35,11 @@ pub trait Manager: Send + Sync + 'static {
     fn leave(&self) -> BoxFuture<'_, Result<(), Error>>;
 }
 
+/// Returns `GROUP/NAME`.
+fn target_name(target: &ObjectKey) -> String {
+    format!("{}/{}", target.group, target.name)
+}
+
 impl Control {
     /// Returns whether this node is a restricted worker, and so has only a part of the keyspace.
     pub fn is_restricted_worker(&self) -> bool {
@@ -74,13 +79,13 @@ impl Control {
         &self,
         replica: &ReplicaKey,
         generation: u64,
-        node: u64,
+        node_id: u64,
     ) -> Result<BTreeSet<String>, Error> {
         let Some(object) = self.generation(&replica.object(), generation)? else {
             return Ok(BTreeSet::new());
         };
-        let name = self.member(node)?.map(|it| it.name).unwrap_or_default();
-        let node = NodeFacts { name, is_origin: object.home == node };
+        let name = self.member(node_id)?.map(|it| it.name).unwrap_or_default();
+        let node = NodeFacts { name, is_origin: object.home == node_id };
         let object = object.into_runnable();
         let mut keys = self.rendered_from(&object, replica.index, &node)?;
         for image in images(&object.definition) {
@@ -103,7 +108,9 @@ impl Control {
             && let Some(key) = spec.backup_target()
         {
             let (target, used) = self.backup_target(&key);
-            let is_allowed = target.is_ok_and(|it| it.spec.allow_workers);
+            let settings = self.row(&NODE_SETTINGS.key(node_id))?.unwrap_or_default();
+            let is_allowed = target.is_ok_and(|it| it.spec.allow_workers)
+                || settings.backup_targets().any(|it| it == target_name(&key));
             keys.extend(
                 used.iter().map(|it| OBJECTS.path(it) + if is_allowed { "" } else { WITHHELD }),
             );
@@ -117,6 +124,34 @@ impl Control {
         key: &ObjectKey,
     ) -> (Result<BackupTarget, String>, BTreeSet<ObjectKey>) {
         smr_reconcile::backup_target(key, &|key| Some(self.stored_object(key).ok()??.definition))
+    }
+
+    /// Returns the backup targets without `allowWorkers` of the replicas, data and standbys on a
+    /// node, as `GROUP/NAME`.
+    pub fn backup_targets_used_on(&self, node: u64) -> Result<BTreeSet<String>, Error> {
+        let (assigned, copies) = (self.rows(&ASSIGNMENTS)?, self.rows(&smr_keyspace::COPIES)?);
+        let assigned = assigned.into_iter().filter(|(_, it)| it.node == Some(node));
+        let mut located = self.replica_volumes()?;
+        located.retain(|_, it| it.volumes.iter().any(|volume| volume.node == node));
+        let copied = copies.into_iter().filter(|((_, on), _)| *on == node);
+
+        let mut services: BTreeSet<_> = assigned.map(|(replica, _)| replica.object()).collect();
+        services.extend(located.keys().map(ReplicaKey::object));
+        services.extend(copied.flat_map(|(_, copy)| copy.set.members).map(|it| it.key.object()));
+
+        let mut targets = BTreeSet::new();
+        for service in services {
+            let spec = self.stored_object(&service)?.map(|it| it.definition.spec);
+            let Some(Spec::Containers(spec, _)) = spec else { continue };
+            targets.extend(spec.backup_target().filter(|key| !self.allows_workers(key)));
+        }
+        Ok(targets.iter().map(target_name).collect())
+    }
+
+    /// Returns whether a backup target has `allowWorkers`.
+    pub(crate) fn allows_workers(&self, target: &ObjectKey) -> bool {
+        let spec = self.stored_object(target).ok().flatten().map(|it| it.definition.spec);
+        matches!(spec, Some(Spec::Backuptarget(spec)) if spec.allow_workers)
     }
 
     /// Returns the confidential objects that a node's replicas use, or used when it last reported.

@@ -167,6 +167,7 @@ impl ClusterView {
     pub(crate) async fn read(&mut self, control: &Control, now: Timestamp) -> Result<(), Error> {
         self.replicas = control.replicas(&ReplicaQuery::default()).await?.items;
         self.nodes = control.nodes().await?.items;
+        self.exposures = control.admin().exposures(now)?;
         self.rollouts = control.rollouts().await?.1;
         self.stopped = control.stopped_releases()?;
         self.gitops = control.gitops(None).await?.items;

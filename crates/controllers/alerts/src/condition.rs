@@ -11,6 +11,7 @@ mod releases;
 mod replicas;
 mod repositories;
 mod routes;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,7 @@ const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
 
 /// The kinds of alerts that resolve without a quiet period, because their advice is then wrong or
 /// could harm data. Their subjects never count as removed.
-const RESOLVED_AT_ONCE: [&str; 4] = ["data/", "guard/", "release/", "receiver/"];
+const RESOLVED_AT_ONCE: [&str; 5] = ["data/", "guard/", "release/", "receiver/", "trust/"];
 
 /// The cluster state that conditions are derived from.
 #[derive(Debug, Default)]
@@ -53,6 +54,7 @@ pub(crate) struct ClusterView {
     /// The routes whose auth server cannot answer.
     pub(crate) unavailable: Vec<smr_wire::RouteView>,
     pub(crate) receivers: Vec<AlertReceiver>,
+    pub(crate) exposures: Vec<smr_cluster_admin::Exposure>,
     /// Since when this node has had no leader.
     pub(crate) leaderless_since: Option<Timestamp>,
 }
@@ -226,6 +228,9 @@ impl ClusterView {
             .conditions
             .extend(self.receivers.iter().filter_map(|it| receiver_condition(it, now)));
         evaluation.conditions.extend(self.data.iter().map(data_condition));
+        evaluation
+            .conditions
+            .extend(self.exposures.iter().map(|it| workers::exposure_condition(it, now)));
         self.evaluate_nodes(&mut evaluation, now);
         self.evaluate_links(&mut evaluation, now);
         self.evaluate_certificates(&mut evaluation, now);

@@ -3,9 +3,9 @@
 use jiff::{SignedDuration, Timestamp};
 use smr_control::{Error, Reflector};
 use smr_keyspace::{
-    ALERT_RECEIVERS, ALERTS, ASSIGNMENTS, COPIES, GITOPS, HEALTH, NODE_SETTINGS, NODES, OBJECTS,
-    RECEIVER_SPECS, RELEASES, ROLLOUTS, SCHEDULES, SITES, STATUSES, TROUBLES, VERDICTS,
-    VOLUME_DATA,
+    ALERT_RECEIVERS, ALERTS, ASSIGNMENTS, AUTHORITIES, COPIES, GITOPS, HEALTH, MEMBERS,
+    NODE_SETTINGS, NODES, OBJECTS, RECEIVER_SPECS, RELEASES, ROLLOUTS, SCHEDULES, SITES, STATUSES,
+    TROUBLES, VERDICTS, VOLUME_DATA,
 };
 use smr_state::{Op, Txn};
 use smr_wire::AlertReceiver;
@@ -31,6 +31,8 @@ impl Alerting {
             ASSIGNMENTS.range(),
             HEALTH.range(),
             NODES.range(),
+            MEMBERS.range(),
+            AUTHORITIES.range(),
             NODE_SETTINGS.range(),
             TROUBLES.range(),
             ROLLOUTS.range(),

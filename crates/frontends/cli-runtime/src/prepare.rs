@@ -50,9 +50,6 @@ pub struct Plan {
     pub cluster: String,
     /// Whether the node asks to join as a worker.
     pub worker: bool,
-    /// Whether to set `cluster.workers = "restricted"`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub restricts_workers: bool,
     /// Labels to add to `node.labels`.
     pub labels: BTreeMap<String, String>,
     /// The login user, for `docker_group` and `docker_context`; root if empty.

@@ -99,7 +99,6 @@ pub(crate) fn overrides(args: &OverrideArgs) -> Result<Vec<Override>, Error> {
         list("cluster.join", "--join", &args.join),
         single("cluster.token_file", "--token-file", &token_file),
         single("cluster.role", "--role", &role),
-        single("cluster.workers", "--workers", &args.workers.map(|it| it.as_str().to_owned())),
         list("cluster.listen", "--cluster-listen", &args.cluster_listen),
         single("cluster.address", "--cluster-address", &args.cluster_address),
         single("data.dir", "--data-dir", &args.data_dir),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{ClusterCommand, Output, SettingsArgs, TransferArgs},
+    args::{ClusterCommand, Output, SettingsArgs, TransferArgs, parse_workers},
     error::Error,
     output::{Table, member_table},
     settings::{Seconds, Settings},
@@ -122,17 +122,9 @@ async fn change_settings(settings: &Settings, args: &SettingsArgs) -> Outcome {
     let current = match args.changes.is_empty() {
         true => client.settings().await?,
         false => {
-            let notes = match patch.workers {
-                Some(WorkerTrust::Restricted) => restriction_notes(&client).await?,
-                _ => Vec::new(),
-            };
             let changing = client.patch_settings(&patch);
             let changed = with_progress_note(settings, "changing the settings", changing).await;
-            let changed = changed.map_err(|err| with_typed_names(err, &patch))?;
-            for note in notes {
-                settings.printer.note(note);
-            }
-            changed
+            changed.map_err(|err| with_typed_names(err, &patch))?
         }
     };
     let printer = settings.printer;
@@ -152,32 +144,6 @@ async fn change_settings(settings: &Settings, args: &SettingsArgs) -> Outcome {
         settings.note_stale(&client, None);
     }
     Ok(DONE)
-}
-
-/// Says what restricting changes on the existing workers, and what it cannot protect.
-async fn restriction_notes(client: &smr_client::Client) -> Result<Vec<String>, Error> {
-    let mut notes = Vec::new();
-    let members = client.cluster().await?.members.into_iter().map(|it| it.member);
-    let trusted = members.filter(|it| it.role == smr_model::NodeRole::Worker && !it.restricted);
-    let names: Vec<String> = trusted.map(|it| it.name).collect();
-    if !names.is_empty() {
-        notes.push(format!(
-            "restricting {}; no container restarts. From now on, only managers serve:\n  \
-             `smrctl` and `docker` commands for the cluster, and contexts exported on a worker end\n  \
-             manifests, `[gitops]` and the dashboard\n  \
-             HTTPS and `custom` objects in etcd, except on workers with the label `io.smr.edge=true`\n\
-             Join tokens for managers are revoked. `smrctl cluster status` shows the progress.",
-            names.join(", ")
-        ));
-    }
-    let backend = client.network().await.map(|it| it.backend).unwrap_or_default();
-    if matches!(backend.as_str(), "vxlan" | "host-gw") {
-        notes.push(format!(
-            "warning: with the overlay backend `{backend}`, a worker can still send from any overlay address; \
-             `wireguard` prevents that"
-        ));
-    }
-    Ok(notes)
 }
 
 /// Rewrites a settings error in the names and units that the user typed.
@@ -240,11 +206,10 @@ fn parse(changes: &[String]) -> Result<ClusterSettingsPatch, Error> {
                 });
             }
             "workers" => {
-                patch.workers = Some(match value {
-                    "trusted" => WorkerTrust::Trusted,
-                    "restricted" => WorkerTrust::Restricted,
-                    _ => return Err(invalid("`trusted` or `restricted`")),
-                });
+                parse_workers(value).map_err(|hint| {
+                    Error::usage(format!("invalid value `{value}` for `{key}`"), hint)
+                })?;
+                patch.workers = Some(WorkerTrust::Restricted);
             }
             "moves_per_minute" | "movesPerMinute" => {
                 patch.moves_per_minute =
@@ -303,7 +268,14 @@ mod tests {
             ]
         );
         assert_eq!(words(&["workers=restricted"]).unwrap().workers, Some(WorkerTrust::Restricted));
-        for wrong in ["voters", "voters=x", "rebalance=yes", "down_after=soon", "color=red"] {
+        for wrong in [
+            "voters",
+            "voters=x",
+            "rebalance=yes",
+            "down_after=soon",
+            "color=red",
+            "workers=trusted",
+        ] {
             assert_eq!(words(&[wrong]).unwrap_err().exit_code(), 2, "{wrong}");
         }
     }

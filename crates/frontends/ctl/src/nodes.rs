@@ -92,6 +92,17 @@ async fn set_role(settings: &Settings, node: &str, role: NodeRole) -> Outcome {
             "note: the node becomes a voter once it has caught up, if there are fewer voters than set in `smrctl \
              cluster settings`",
         );
+    } else if node.member.as_ref().is_some_and(|it| !it.restricted) {
+        let keys: Vec<_> = node.status.manager_keys.iter().map(|key| format!("`{key}`")).collect();
+        let ignored = if keys.is_empty() {
+            String::new()
+        } else {
+            format!(", and ignores {} in its `smr.toml`", keys.join(", "))
+        };
+        settings.printer.note(format_args!(
+            "note: as a worker it takes no commands for the cluster{ignored}. It has had the cluster's keys, so run \
+             `smrctl cert rotate-ca` next"
+        ));
     }
     Ok(DONE)
 }

@@ -117,6 +117,9 @@ async fn update(call: Call, body: RelayBody) -> Reply {
     if role == NodeRole::Worker {
         // Scripts remove or stop the node next, which is safe only once it has lost its vote.
         admin.wait_until_not_voter(node.member.id).await;
+    } else if node.member.restricted {
+        // Or they demote another manager, whose vote this one must be able to take.
+        admin.wait_until_manager(node.member.id).await;
     }
     Ok(empty(StatusCode::OK))
 }

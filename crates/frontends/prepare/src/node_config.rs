@@ -85,9 +85,6 @@ pub(crate) fn amend(
             set("cluster.role", "worker".to_owned());
         }
     }
-    if plan.restricts_workers && !old.cluster.restricts_workers {
-        set("cluster.workers", "restricted".to_owned());
-    }
     if uses_token {
         set("cluster.token_file", TOKEN_FILE.to_owned());
         if !plan.join.is_empty() {

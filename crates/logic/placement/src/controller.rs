@@ -13,7 +13,7 @@ use smr_keyspace::{
 };
 use smr_model::{
     Assignment, Feature, Kind, ObjectKey, Release, ReplicaKey, ReplicaStatus, ReplicaVolumes,
-    Rollout,
+    Rollout, Spec,
 };
 use smr_scheduler::{KeptContainer, Node, Scheduler};
 use smr_state::{KeyValue, Revision};
@@ -80,6 +80,8 @@ pub struct Controller {
     pub(crate) start_failures: StartFailures,
     /// The nodes of all known volumes.
     pub(crate) volumes: VolumeDirectory,
+    /// The backup targets with `allowWorkers`.
+    pub(crate) targets_for_workers: BTreeSet<ObjectKey>,
     /// Objects with a volume search in progress, and its next deadline.
     pub(crate) searching: BTreeMap<GroupName, Option<Timestamp>>,
     /// Objects with a replica that is about to create a volume, unless another replica creates it
@@ -125,6 +127,7 @@ impl Controller {
             port_conflicts: PortConflicts::default(),
             start_failures: StartFailures::default(),
             volumes: VolumeDirectory::default(),
+            targets_for_workers: BTreeSet::new(),
             searching: BTreeMap::new(),
             objects_creating_volumes: BTreeSet::new(),
             accepting: BTreeSet::new(),
@@ -138,7 +141,8 @@ impl Controller {
 
     /// Returns the key prefixes that the controller must load and watch.
     pub fn prefixes() -> Vec<String> {
-        let objects = [Kind::Containers, Kind::Volume].map(|kind| OBJECTS.of_kind(kind).prefix());
+        let objects = [Kind::Containers, Kind::Volume, Kind::Backuptarget]
+            .map(|kind| OBJECTS.of_kind(kind).prefix());
         let others = [
             ASSIGNMENTS.prefix(),
             ROLLOUTS.prefix(),
@@ -392,6 +396,9 @@ impl Controller {
         if key == ObjectKey::new(Kind::Volume, &key.group, &key.name) {
             return self.apply_volume(key, kv);
         }
+        if key.kind == Kind::Backuptarget {
+            return self.apply_backup_target(&key, kv);
+        }
         if service_of(&key).is_none() {
             return;
         }
@@ -430,6 +437,23 @@ impl Controller {
             Some(Some(object)) => self.volumes.set_object(key, Some(object.definition)),
             Some(None) => {}
             None => self.volumes.set_object(key, None),
+        }
+    }
+
+    /// Applies a change to a backup target, which may open workers to its users or close them.
+    fn apply_backup_target(&mut self, key: &ObjectKey, kv: Option<&KeyValue>) {
+        let spec = kv.and_then(|kv| (self.decode)(kv)).map(|object| object.definition.spec);
+        let has_changed = match spec {
+            Some(Spec::Backuptarget(spec)) if spec.allow_workers => {
+                self.targets_for_workers.insert(key.clone())
+            }
+            _ => self.targets_for_workers.remove(key),
+        };
+        if has_changed {
+            let users = self.objects.iter().filter(|(_, object)| {
+                object.current().and_then(CurrentGeneration::backup_target).as_ref() == Some(key)
+            });
+            self.dirty.extend(users.map(|(name, _)| (name.clone(), Scope::Placement)));
         }
     }
 

@@ -351,7 +351,9 @@ impl Controller {
                 workload.with_image_platforms(platforms.to_vec()).with_max_moves(max_moves);
             let workload = workload.with_replicas(replicas).with_blocked(blocked);
             let workload = workload.avoiding_copies(self.copies_of_forgotten_data(name));
-            self.scheduler.set_workload(workload);
+            let target =
+                current.backup_target().filter(|it| !self.targets_for_workers.contains(it));
+            self.scheduler.set_workload(workload.withholding(target));
         }
         if results.searches.is_empty() {
             self.searching.remove(name);

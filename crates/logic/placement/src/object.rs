@@ -457,6 +457,11 @@ impl CurrentGeneration {
         }
     }
 
+    pub(crate) fn backup_target(&self) -> Option<smr_model::ObjectKey> {
+        let Spec::Containers(spec, _) = &self.definition.spec else { return None };
+        spec.backup_target()
+    }
+
     /// Returns the scheduler's workload, without replicas.
     pub(crate) fn workload(&self, first: u64) -> Option<Workload> {
         let Spec::Containers(spec, _) = &self.definition.spec else { return None };

@@ -167,6 +167,10 @@ impl View {
                 outdated.insert(Arc::clone(service), false);
             }
         }
+        // A label can grant or withhold a backup target.
+        if step.rows.contains_key(&*NODE_SETTINGS.key(self.node)) {
+            outdated.extend(self.parts.keys().map(|service| (Arc::clone(service), true)));
+        }
         for (place, _) in step.rows.values().filter(|_| !self.parts.is_empty()) {
             if let Some(service) = place.part_of.as_ref().filter(|it| self.parts.contains_key(*it))
             {

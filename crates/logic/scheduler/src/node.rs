@@ -60,6 +60,9 @@ pub struct Node {
     pub disk: DiskState,
     /// Whether it is a voter or a worker.
     pub role: NodeRole,
+    /// Set on a restricted worker: the backup targets that it gets although they lack `allowWorkers`,
+    /// as `GROUP/NAME`.
+    pub granted_targets: Option<BTreeSet<String>>,
 }
 
 impl Node {
@@ -86,6 +89,10 @@ impl Node {
             health: health.map(|it| it.state).unwrap_or_default(),
             down_since: down.map(|it| it.since),
             role: member.role,
+            granted_targets: member.restricted.then(|| {
+                let granted = settings.into_iter().flat_map(NodeSettings::backup_targets);
+                granted.map(str::to_owned).collect()
+            }),
             ..Self::default()
         };
         if let Some(status) = status {

@@ -30,6 +30,8 @@ pub(crate) enum Refusal {
     /// The constraint at this index fails.
     Constraint(u16),
     Platform,
+    /// The node is a worker that does not get the replica's backup target.
+    BackupTarget,
     /// The image is built for other platforms.
     ImagePlatform,
     /// The replica's data is on this other node.
@@ -60,7 +62,7 @@ impl Refusal {
             Self::DiskFull | Self::DiskLow => "disk",
             Self::Drained | Self::Paused => "availability",
             Self::NotAllowed => "spread",
-            Self::Constraint(_) => "constraint",
+            Self::Constraint(_) | Self::BackupTarget => "constraint",
             Self::Platform | Self::ImagePlatform => "platform",
             Self::DataElsewhere(_) => "volume",
             Self::Affinity(_) | Self::AntiAffinity => "affinity",
@@ -173,6 +175,11 @@ impl RefusalFormatter<'_> {
             Refusal::Platform => {
                 format!("{is} not {}", truncate(&self.rules.platforms.join(" or ")))
             }
+            Refusal::BackupTarget => format!(
+                "{} not get its backup target (set `allowWorkers: true` in `backuptarget/{}`)",
+                does_or_do(singular),
+                truncate(self.rules.withheld_target.as_deref().unwrap_or_default())
+            ),
             Refusal::ImagePlatform => format!(
                 "cannot run its image, which is for {} (`placement.platforms` overrides this)",
                 truncate(&self.image_platforms.join(", "))

@@ -120,6 +120,8 @@ pub(crate) struct Rules {
     pub(crate) constraints: Vec<NodeConstraint>,
     pub(crate) constraints_key: String,
     pub(crate) platforms: Vec<String>,
+    /// Its backup target as `GROUP/NAME`, if that is withheld from workers.
+    pub(crate) withheld_target: Option<String>,
     /// Networks named without a group, which may exist on some engines only.
     pub(crate) external_networks: Vec<String>,
     pub(crate) affinity: Vec<AffinityMatcher>,
@@ -159,6 +161,18 @@ impl crate::Workload {
             let rules = std::sync::Arc::make_mut(&mut self.rules);
             rules.grace = rules.grace.max(min_grace.unwrap_or_default());
             rules.lacks_share = lacks_share;
+        }
+        self
+    }
+
+    /// Excludes the workers that do not get this backup target, because no backup would work there.
+    #[must_use]
+    pub fn withholding(mut self, target: Option<smr_model::ObjectKey>) -> Self {
+        if let Some(target) = target {
+            let rules = std::sync::Arc::make_mut(&mut self.rules);
+            let name = format!("{}/{}", target.group, target.name);
+            rules.constraints_key.push_str(&name);
+            rules.withheld_target = Some(name);
         }
         self
     }
@@ -211,6 +225,7 @@ impl Rules {
             ),
             external_networks,
             platforms: placement.platforms.clone(),
+            withheld_target: None,
             affinity: affinity.collect(),
             spread_over: placement
                 .spread_over

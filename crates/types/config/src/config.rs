@@ -127,8 +127,6 @@ pub struct Cluster {
     pub token_file: Option<PathBuf>,
     /// The role to request when joining.
     pub role: NodeRole,
-    /// Whether `cluster.workers` is `restricted`.
-    pub restricts_workers: bool,
     /// Whether a restricted worker keeps the key of its secrets on disk.
     pub keep_secrets: bool,
     /// How long to retry unresponsive members before joining fails.
@@ -424,7 +422,6 @@ impl Config {
                     "worker" => NodeRole::Worker,
                     _ => NodeRole::Voter,
                 },
-                restricts_workers: s.text("cluster.workers") == "restricted",
                 keep_secrets: s.bool("cluster.keep_secrets"),
                 join_timeout: s.duration("cluster.join_timeout"),
                 heartbeat: s.duration("cluster.heartbeat"),

@@ -150,7 +150,7 @@ pub enum NodeRole {
     /// The node may be promoted to a voter.
     #[default]
     Voter,
-    /// The node never votes.
+    /// The node never votes, and gets only what its own replicas need.
     Worker,
 }
 
@@ -195,6 +195,13 @@ pub struct Member {
     pub joined: Timestamp,
 }
 
+impl Member {
+    /// Returns whether it has the role `worker`, and still a manager's state and keys.
+    pub fn is_trusted_worker(&self) -> bool {
+        self.role == NodeRole::Worker && !self.restricted
+    }
+}
+
 /// Node settings made by administrators.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -217,11 +224,33 @@ pub struct NodeSettings {
     /// How administrators reach the node's machine, if `smrctl machine` added it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineAccess>,
+    /// Set while a node with the role `worker` need not be restricted at once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trusted_for: Option<TrustedFor>,
+}
+
+/// Why a node with the role `worker` may still have a manager's state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum TrustedFor {
+    /// It was a trusted worker before 0.7, and the upgrade must take nothing from a running site.
+    Upgrade,
+    /// It is a manager that has given up its vote in order to remove itself.
+    Leaving,
 }
 
 impl NodeSettings {
     /// The label that lets a restricted worker serve routes itself, with their keys and passwords.
     pub const EDGE_LABEL: &str = "io.smr.edge";
+
+    /// The label that gives a worker backup targets which lack `allowWorkers`, as `GROUP/NAME,...`.
+    pub const BACKUP_TARGETS_LABEL: &str = "io.smr.backup-targets";
+
+    /// Returns the targets in [`BACKUP_TARGETS_LABEL`](Self::BACKUP_TARGETS_LABEL), as `GROUP/NAME`.
+    pub fn backup_targets(&self) -> impl Iterator<Item = &str> {
+        let listed = self.labels.get(Self::BACKUP_TARGETS_LABEL).into_iter();
+        listed.flat_map(|list| list.split(',')).map(str::trim).filter(|target| !target.is_empty())
+    }
 
     /// Returns whether the node has [`EDGE_LABEL`](Self::EDGE_LABEL).
     pub fn is_edge(&self) -> bool {

@@ -127,6 +127,7 @@ impl crate::NodeStatus {
         self.definitions = self.definitions.max(Feature::RestrictedWorkers.level());
         (self.rolls_restarts, self.encrypts_variables, self.lists_volumes) = (true, true, true);
         (self.pack_keys, self.dashboard, self.restricts_workers) = Default::default();
+        self.manager_keys.clear();
         self
     }
 }

@@ -64,7 +64,7 @@ mod yaml;
 
 pub use cluster::{
     Assignment, Availability, DownCause, Health, MachineAccess, Member, NodeHealth, NodeRole,
-    NodeSettings, Rollout, RolloutState,
+    NodeSettings, Rollout, RolloutState, TrustedFor,
 };
 pub use container_facts::{ContainerFacts, MountedPath, PublishedPort};
 pub use definition::{Definition, InitContainer, Meta, Owner, Spec};

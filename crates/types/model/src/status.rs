@@ -605,7 +605,10 @@ pub struct NodeStatus {
     /// `0.0.0.0` or `[::]` if the node knows no name or address of its own.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub dashboard: String,
-    /// Whether its configuration has `cluster.workers = "restricted"`.
+    /// Always set on a manager. It keeps a manager of 0.6 from trusting workers again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restricts_workers: bool,
+    /// The keys in its configuration that only a manager follows, such as `bootstrap.manifests`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub manager_keys: Vec<String>,
 }

@@ -292,7 +292,7 @@ pub struct ClusterSettings {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum WorkerTrust {
-    /// They have a copy of everything, like managers, and only do not vote.
+    /// They have a copy of everything. Only a cluster with a member older than 0.7 has this value.
     #[default]
     Trusted,
     /// They get only what their own replicas need, and can change nothing else.
@@ -309,13 +309,6 @@ impl WorkerTrust {
     }
 }
 
-impl ClusterSettings {
-    /// Returns whether a member with this role is a restricted worker.
-    pub fn restricts(&self, role: NodeRole) -> bool {
-        role == NodeRole::Worker && self.workers == WorkerTrust::Restricted
-    }
-}
-
 impl Default for ClusterSettings {
     fn default() -> Self {
         Self {
@@ -323,6 +316,7 @@ impl Default for ClusterSettings {
             rebalance: Rebalance::Off,
             moves_per_minute: 10,
             down_after_millis: None,
+            // A new cluster stores `Restricted`. An absent value is that of an earlier version.
             workers: WorkerTrust::Trusted,
         }
     }
@@ -344,7 +338,7 @@ pub struct ClusterSettingsPatch {
     /// See [`ClusterSettings::down_after_millis`]; 0 removes the override.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub down_after_millis: Option<u64>,
-    /// See [`ClusterSettings::workers`].
+    /// See [`ClusterSettings::workers`]. `trusted` is refused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workers: Option<WorkerTrust>,
 }

@@ -191,7 +191,7 @@ fn a_host_that_cannot_join_is_explained_and_joins_after_the_fix() {
          10.77.0.2:9212 from a: refused\n\
          hint: open the ports in the host's firewall, then run the same command again:\n  \
          iptables -I INPUT -p tcp --dport 9212 -j ACCEPT\n\
-         behind a home router, forward those ports, or run `smrctl cluster settings workers=restricted` and add the host \
+         behind a home router, forward those ports, or add the host \
          with `--role worker`, which needs none",
     );
     laptop.wait_for_nodes(&["a"]);

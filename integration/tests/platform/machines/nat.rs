@@ -29,7 +29,7 @@ fn a_host_in_another_network_is_refused_early_and_joins_after_the_named_fix() {
 fn a_restricted_worker_is_drained_started_and_removed_through_a_manager() {
     let Some(laptop) = Laptop::require() else { return };
     let _hosts = [1, 2].map(|number| laptop.rent(number));
-    laptop.ok("smrctl machine add a --host root@10.77.0.1 --workers restricted");
+    laptop.ok("smrctl machine add a --host root@10.77.0.1");
     laptop.ok("smrctl machine add home --host root@10.77.0.2 --role worker");
     let is_drained = || laptop.ok("smrctl node inspect home -o json").contains("\"drain\"");
 

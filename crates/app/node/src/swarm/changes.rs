@@ -7,13 +7,13 @@ use anyhow::{Context as _, bail};
 use http::StatusCode;
 use jiff::Timestamp;
 use smr_agent::{CLUSTER, CLUSTER_GROUP};
-use smr_cluster_admin::{ControlExt as _, SwarmRecord};
+use smr_cluster_admin::ControlExt as _;
 use smr_config::Config;
 use smr_control::{Actor, ClusterError, Control, Error};
 use smr_docker_api::{MembershipChange, MembershipRequest};
 use smr_docker_spec::{identity::docker_request, resource};
 use smr_keyspace::OBJECTS;
-use smr_model::{Kind, NodeRole, ObjectKey};
+use smr_model::{Kind, ObjectKey};
 use smr_pki::{Context, JoinToken};
 use smr_swarm_spec::identity::{STACK_LABEL, is_from_swarm_client};
 use smr_wire::{Code, NodePatch};
@@ -139,14 +139,12 @@ async fn remove_self(control: &Control, actor: &Actor) -> anyhow::Result<()> {
         return Ok(manager.leave().await?);
     }
     let (admin, id, name) = (control.admin(), control.node_id(), control.node_name());
-    // If `smrctl` formed the cluster, it has no swarm record. Create one, so that the swarm stays
-    // active when only one member remains.
-    admin.put_swarm(SwarmRecord::default(), 0, actor, Timestamp::now()).await?;
+    admin.keep_swarm_active(actor, Timestamp::now()).await?;
     let role = control.member(id)?.context("this node is not a member")?.role;
     let set_role = async |role| {
         admin.patch_node(name, &NodePatch { role: Some(role), ..NodePatch::default() }, actor).await
     };
-    match set_role(NodeRole::Worker).await {
+    match admin.begin_leaving(actor).await {
         Err(Error::Cluster(ClusterError::LastVoter { .. })) => bail!(
             "the other nodes cannot run without this manager; promote one of them with `docker node promote`, or \
              let them leave first and remove those that are down with `docker node rm`"

@@ -8,7 +8,7 @@ use std::{
 use futures_util::future::join_all;
 use smr_keyspace::{NODE_SETTINGS, NODES};
 use smr_model::{
-    Availability, DiskState, Feature, Health, ObjectKey, copied_digest, full_image_name,
+    Availability, DiskState, Feature, Health, Member, ObjectKey, copied_digest, full_image_name,
 };
 use smr_wire::{KeptImage, KeptImageList};
 use tokio::time::timeout;
@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use super::REGISTRY_TIMEOUT;
 use crate::{
     Control, DecryptedObject, Error,
+    generation_inputs::GenerationInputs,
     pushed_images::{PushedImages, is_from_docker},
 };
 
@@ -57,6 +58,17 @@ fn shipped(object: &DecryptedObject, pushed: &PushedImages) -> Vec<String> {
     pins.map(|(name, digest)| format!("{name}@{digest}")).collect()
 }
 
+/// Returns the images of a generation that came from no registry, and were found on one of `nodes`.
+fn found_on(object: &DecryptedObject, nodes: &BTreeSet<u64>) -> Vec<String> {
+    let mut found = Vec::new();
+    for (tag, images) in &object.inputs.recorded.0 {
+        let local = images.0.iter().filter(|it| it.digest.is_empty() && !it.id.is_empty());
+        let there = local.filter(|it| it.node.is_some_and(|node| nodes.contains(&node)));
+        found.extend(there.map(|it| format!("{tag}@{}", it.id)));
+    }
+    found
+}
+
 fn digest_of(image: &str) -> &str {
     image.rsplit('@').next().unwrap_or(image)
 }
@@ -65,19 +77,30 @@ impl Control {
     /// Returns the images that need keepers, from the local copy.
     pub fn images_to_keep(&self) -> Result<Vec<ImageToKeep>, Error> {
         let (pushed, mut images) = (self.pushed_images()?, BTreeMap::new());
-        for current in self.services_in(None, |it| !it.images.is_empty())? {
+        // These are about to be restricted, and no node takes an image from them afterwards.
+        let workers = self.members()?.into_iter().filter(Member::is_trusted_worker);
+        let workers: BTreeSet<u64> = workers.map(|it| it.id).collect();
+        let is_wanted: fn(&GenerationInputs) -> bool = if workers.is_empty() {
+            |it| !it.images.is_empty()
+        } else {
+            |it| !it.images.is_empty() || !it.recorded.is_empty()
+        };
+        for current in self.services_in(None, is_wanted)? {
             let key = current.key();
             let completed =
                 current.lineage.last_completed.and_then(|it| self.generation(&key, it).ok()?);
-            for image in completed.iter().chain([&current]).flat_map(|it| shipped(it, &pushed)) {
-                images.entry((key.group.clone(), image)).or_insert_with(|| key.clone());
+            for object in completed.iter().chain([&current]) {
+                for image in shipped(object, &pushed).into_iter().chain(found_on(object, &workers))
+                {
+                    images.entry((key.group.clone(), image)).or_insert_with(|| key.clone());
+                }
             }
         }
         if images.is_empty() {
             return Ok(Vec::new());
         }
         let mut candidates = Vec::new();
-        for id in self.live_managers()? {
+        for id in self.live_managers()?.difference(&workers).copied() {
             let is_drained = self
                 .row(&NODE_SETTINGS.key(id))?
                 .is_some_and(|it| it.availability == Availability::Drain);
@@ -131,6 +154,25 @@ impl Control {
             }
         };
         Ok(KeptImageList { items: wanted.iter().map(item).collect() })
+    }
+
+    /// Returns whether an image that some node has is on none of its keepers yet.
+    pub async fn has_images_to_copy(&self) -> Result<bool, Error> {
+        let wanted = self.images_to_keep()?;
+        if wanted.is_empty() {
+            return Ok(false);
+        }
+        let images: Vec<_> = wanted.iter().map(|it| it.image.clone()).collect();
+        let present = self.digests_on(self.live_managers()?, &images).await;
+
+        let is_waiting = |kept: &ImageToKeep| {
+            let has = |all: &BTreeSet<String>| all.contains(digest_of(&kept.image));
+            // A node that is up and has not answered may well have it.
+            let may_exist = present.values().any(|all| all.as_ref().is_none_or(has));
+            let mut keepers = kept.keepers.iter().filter_map(|id| present.get(id)?.as_ref());
+            may_exist && !kept.keepers.is_empty() && !keepers.any(has)
+        };
+        Ok(wanted.iter().any(is_waiting))
     }
 
     /// Refuses a rollback that would wait for ever for an image.

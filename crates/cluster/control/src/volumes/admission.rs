@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_keyspace::{DIRECTORIES, HOLDS, LOCATIONS, MEMBERS, OBJECTS, service_of};
+use smr_keyspace::{DIRECTORIES, HOLDS, LOCATIONS, OBJECTS, service_of};
 use smr_model::{Definition, DirectorySource, Kind, ObjectKey, ReplicaKey, Spec};
 use smr_reconcile::{DeployFacts, Hold, Writer, deploy_notes, hold_name, is_in_stack};
 use smr_wire::Warning;
@@ -30,22 +30,11 @@ impl Control {
         let Some(key) = spec.backup_target() else { return Ok(None) };
         let stored = self.stored_object(&key).ok().flatten().map(|it| it.definition);
         let mut targets = applied.iter().chain(&stored).filter(|it| it.kind() == key.kind);
-        let problem = match targets.find(|it| it.key() == key).map(|it| &it.spec) {
-            None => format!("until `{key}` exists; apply it, or correct `to`"),
-            Some(Spec::Backuptarget(target))
-                if !target.allow_workers
-                    && spec.placement.as_ref().is_none_or(|it| it.constraints.is_empty())
-                    && MEMBERS
-                        .readable(&self.scan(MEMBERS.query())?.kvs)
-                        .any(|it| it.1.restricted) =>
-            {
-                format!(
-                    "on a restricted worker; add the constraint `node.role == manager`, or `allowWorkers: true` to `{key}`"
-                )
-            }
-            Some(_) => return Ok(None),
-        };
-        Ok(Some(Warning { message: format!("backups of `{}` will fail {problem}", service.key()) }))
+        let message = format!(
+            "backups of `{}` will fail until `{key}` exists; apply it, or correct `to`",
+            service.key()
+        );
+        Ok((!targets.any(|it| it.key() == key)).then_some(Warning { message }))
     }
 
     /// Returns notes about what will not fail over once the definitions are stored. `image_volumes`

@@ -22,7 +22,8 @@ impl Control {
                  nothing fails over"
             ));
         }
-        let workload = Workload::new(&meta.group, &meta.name, &meta.labels, self.node_id(), spec);
+        let workload = Workload::new(&meta.group, &meta.name, &meta.labels, self.node_id(), spec)
+            .withholding(spec.backup_target().filter(|it| !self.allows_workers(it)));
         let cluster =
             Cluster { now: self.now(), nodes: self.scheduler_nodes()?, workloads: vec![workload] };
         let verdicts =

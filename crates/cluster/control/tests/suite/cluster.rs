@@ -410,7 +410,8 @@ static KIM: std::sync::LazyLock<smr_control::Actor> = std::sync::LazyLock::new(k
 #[tokio::test]
 async fn settings_are_checked_and_patched() {
     let it = founded().await;
-    assert_eq!(it.settings().unwrap(), ClusterSettings::default());
+    let workers = smr_wire::WorkerTrust::Restricted;
+    assert_eq!(it.settings().unwrap(), ClusterSettings { workers, ..ClusterSettings::default() });
     let patch = ClusterSettingsPatch {
         rebalance: Some(Rebalance::OnJoin),
         down_after_millis: Some(8000),
@@ -425,6 +426,10 @@ async fn settings_are_checked_and_patched() {
     assert_eq!((settings.rebalance, settings.down_after_millis), (Rebalance::OnJoin, None));
     for patch in [
         ClusterSettingsPatch { voters: Some(4), ..ClusterSettingsPatch::default() },
+        ClusterSettingsPatch {
+            workers: Some(smr_wire::WorkerTrust::Trusted),
+            ..Default::default()
+        },
         ClusterSettingsPatch { voters: Some(11), ..ClusterSettingsPatch::default() },
         ClusterSettingsPatch { moves_per_minute: Some(0), ..ClusterSettingsPatch::default() },
         ClusterSettingsPatch { down_after_millis: Some(10), ..ClusterSettingsPatch::default() },

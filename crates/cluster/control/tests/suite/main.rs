@@ -25,3 +25,4 @@ mod streams;
 mod support;
 mod update;
 mod variables;
+mod workers;

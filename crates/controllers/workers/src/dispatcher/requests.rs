@@ -60,7 +60,9 @@ impl Dispatcher {
             Request::Rejoin(reports) => self.rejoin(member.id, &reports).await?,
             Request::Leave => {
                 let (name, now) = (&member.name, Timestamp::now());
-                self.control.admin().remove_node(name, true, &Actor::node(name), now, None).await?;
+                let (admin, actor) = (self.control.admin(), Actor::node(name));
+                admin.keep_swarm_active(&actor, now).await?;
+                admin.remove_node(name, true, &actor, now, None).await?;
                 Reply::Done { revision: 0, succeeded: true }
             }
         })

@@ -31,9 +31,9 @@ pub enum NodesCommand {
     /// Show details of a node
     #[command(visible_alias = "describe")]
     Inspect(NodeInspectArgs),
-    /// Allow a node to be a voter
+    /// Make a worker a manager, which has the whole state and may vote
     Promote(NodeArg),
-    /// Make a node a learner, which does not vote; it keeps its copy of the state and its containers
+    /// Make a manager a worker; it keeps its containers, and loses its vote and all other secrets
     Demote(NodeArg),
     /// Move all replicas off a node and schedule no new ones on it
     Drain(NodeDrainArgs),
@@ -122,7 +122,7 @@ pub enum ClusterCommand {
         after_help = "Examples:\n  smrctl cluster settings\n  smrctl cluster settings voters=3 \
         rebalance=on-join\n  smrctl cluster settings down_after=10s       # `default` uses the leader's \
         configuration\n\nSettings: voters (odd, 1 to 9), rebalance (off, on-join, continuous), moves_per_minute (1 to \
-        1000),\ndown_after (1s to 10m, or default), workers (trusted, restricted)"
+        1000),\ndown_after (1s to 10m, or default)"
     )]
     Settings(SettingsArgs),
 }
@@ -205,21 +205,15 @@ pub struct TokenRmArgs {
     pub id: String,
 }
 
-/// What workers hold and may do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum WorkersArg {
-    /// As the cluster's settings say; by default, everything
-    Trusted,
-    /// Only what their own replicas need
-    Restricted,
-}
-
-impl WorkersArg {
-    /// Returns the value for `cluster.workers`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Trusted => "trusted",
-            Self::Restricted => "restricted",
+/// Accepts the only value of `--workers` and of the setting `workers`.
+///
+/// # Errors
+/// The way out, for any other value.
+pub fn parse_workers(value: &str) -> Result<String, &'static str> {
+    match value {
+        "restricted" => Ok(value.to_owned()),
+        _ => {
+            Err("workers are always `restricted`; make a node that needs the whole state a manager")
         }
     }
 }
@@ -230,7 +224,7 @@ pub enum RoleArg {
     /// May vote
     #[value(name = "manager", alias = "voter")]
     Voter,
-    /// Never votes
+    /// Never votes, and gets only what its own replicas need
     Worker,
 }
 

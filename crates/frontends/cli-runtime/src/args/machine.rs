@@ -97,9 +97,9 @@ pub struct MachineSetupArgs {
     /// Label of the node; may be repeated
     #[arg(long = "label", value_name = "KEY=VALUE")]
     pub labels: Vec<String>,
-    /// What workers get: only what they run (`restricted`), or all secrets
-    #[arg(long, value_enum, value_name = "TRUST", hide_possible_values = true)]
-    pub workers: Option<super::WorkersArg>,
+    /// Has no effect, because workers are always restricted
+    #[arg(long, hide = true, value_name = "TRUST", value_parser = super::parse_workers)]
+    pub workers: Option<String>,
     /// Linux binary, release archive or release directory; needed if neither this binary nor a node
     /// suits the host
     #[arg(long, value_name = "FILE|DIR")]

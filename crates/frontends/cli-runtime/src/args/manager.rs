@@ -65,15 +65,9 @@ pub struct PrepareArgs {
     /// Role to join with
     #[arg(long, value_name = "ROLE", requires = "token_file")]
     pub role: Option<RoleArg>,
-    /// What workers get: only what they run (`restricted`), or all secrets
-    #[arg(
-        long,
-        value_enum,
-        value_name = "TRUST",
-        hide_possible_values = true,
-        requires = "starts"
-    )]
-    pub workers: Option<super::WorkersArg>,
+    /// Has no effect, because workers are always restricted
+    #[arg(long, hide = true, value_name = "TRUST", value_parser = super::parse_workers)]
+    pub workers: Option<String>,
     /// Name of the node; the host name by default
     #[arg(long, value_name = "NAME", requires = "starts")]
     pub name: Option<String>,
@@ -217,9 +211,9 @@ pub struct ManagerStartArgs {
     /// File with a join token; alternatively, set SMR_JOIN_TOKEN
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// What workers get: only what they run (`restricted`), or all secrets
-    #[arg(long, value_enum, value_name = "TRUST", hide_possible_values = true)]
-    pub workers: Option<super::WorkersArg>,
+    /// Has no effect, because workers are always restricted
+    #[arg(long, hide = true, value_name = "TRUST", value_parser = super::parse_workers)]
+    pub workers: Option<String>,
     /// Additional flags as a single string, for old scripts
     #[arg(
         short = 'x',

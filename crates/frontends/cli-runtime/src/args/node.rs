@@ -71,9 +71,9 @@ pub struct OverrideArgs {
     /// Role to join with
     #[arg(long, value_enum, value_name = "ROLE")]
     pub role: Option<RoleArg>,
-    /// What workers get: only what they run (`restricted`), or all secrets
-    #[arg(long, value_enum, value_name = "TRUST", hide_possible_values = true)]
-    pub workers: Option<super::WorkersArg>,
+    /// Has no effect, because workers are always restricted
+    #[arg(long, hide = true, value_name = "TRUST", value_parser = super::parse_workers)]
+    pub workers: Option<String>,
     /// Address to listen on for other nodes; may be repeated
     #[arg(long, value_name = "IP:PORT")]
     pub cluster_listen: Vec<String>,

@@ -48,7 +48,7 @@ fn overrides_with_source_address(
         domains: args.domain.iter().cloned().collect(),
         listen: args.endpoint.iter().map(|endpoint| listen_address(endpoint)).collect(),
         token_file: args.token_file.clone(),
-        workers: args.workers,
+        workers: None,
         option: args.option.clone(),
         ..OverrideArgs::default()
     };

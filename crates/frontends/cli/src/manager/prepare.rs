@@ -81,7 +81,6 @@ fn plan(args: &PrepareArgs) -> Result<Plan, Error> {
         },
         name: args.name.clone().unwrap_or_default(),
         worker: matches!(args.role, Some(RoleArg::Worker)),
-        restricts_workers: args.workers == Some(smr_cli_runtime::args::WorkersArg::Restricted),
         user: args.user.clone().unwrap_or_default(),
         docker_group: args.user.is_some(),
         docker_context: args.docker_context,

@@ -75,7 +75,7 @@ async fn wait_for_handover(settings: &Settings, client: &Client, id: u64) {
     };
     if tokio::time::timeout(TIMEOUT, handover).await.is_err() {
         settings.printer.note(
-            "warning: the cluster takes no changes while this node is off; `smrctl node demote` hands its vote over",
+            "warning: the cluster takes no changes while this node is off; `smrctl cluster status` shows why no other manager has taken its vote",
         );
     }
 }

@@ -10,8 +10,7 @@ use crate::ssh::printable;
 /// The most addresses that one request may probe.
 const MAX_CANDIDATES: usize = 16;
 
-const BEHIND_NAT: &str = "behind a home router, forward those ports, or run `smrctl cluster settings workers=restricted` \
-    and add the host with `--role worker`, which needs none";
+const BEHIND_NAT: &str = "behind a home router, forward those ports, or add the host with `--role worker`, which needs none";
 
 /// Orders a host's addresses by preference. Those of the same kind as a member's address (IPv4 or
 /// IPv6, private or public) come first, so that a cluster on a private network stays on it. Within

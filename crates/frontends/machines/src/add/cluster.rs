@@ -17,7 +17,6 @@ use smr_model::{Health, NodeRole};
 use smr_pki::Context;
 use smr_wire::{
     Code, NodePatch, NodeView, ReachRequest, ReachResponse, TokenCreate, TokenCreated, TokenState,
-    WorkerTrust,
 };
 
 use crate::ssh::Connection;
@@ -164,12 +163,6 @@ impl Cluster {
         let requirements =
             block_on(async { Ok(self.client()?.join_requirements().await?) }).ok()?;
         Some(LeaderAddress::new(&requirements, self.context.api_url()))
-    }
-
-    /// Returns whether a host that joins as a worker is a restricted one.
-    pub(super) fn restricts_workers(&self) -> bool {
-        let requirements = block_on(async { Ok(self.client()?.join_requirements().await?) });
-        requirements.is_ok_and(|it| it.workers == WorkerTrust::Restricted)
     }
 
     /// Asks two ready members, preferably including the leader, to probe the host. Skips a member

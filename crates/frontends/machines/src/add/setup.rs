@@ -262,7 +262,6 @@ impl<'a> Setup<'a> {
             name: machine.name.clone(),
             cluster: self.target.cluster().map(|cluster| cluster.id.clone()).unwrap_or_default(),
             worker: *role == NodeRole::Worker,
-            restricts_workers: setup.workers == Some(smr_cli_runtime::args::WorkersArg::Restricted),
             labels: labels.clone(),
             user: self.host.user.clone(),
             // Membership of the group `docker` is equivalent to passwordless root. If the user's
@@ -344,9 +343,7 @@ impl<'a> Setup<'a> {
         }
         let Some(address) = address::choose(&candidates, &probes) else {
             // Other members are dialed before they have an overlay, in order to get the cluster's state.
-            let is_restricted =
-                self.request.role == NodeRole::Worker && cluster.restricts_workers();
-            if !is_restricted || plan.address.is_some() {
+            if self.request.role != NodeRole::Worker || plan.address.is_some() {
                 return Err(address::ports_closed(&plan.name, &probes, &facts.firewall_commands));
             }
 

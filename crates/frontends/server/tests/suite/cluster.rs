@@ -38,7 +38,7 @@ fn machine(name: &str) -> Machine {
 }
 
 fn wanted(lab: &Lab) -> TokenCreate {
-    TokenCreate { endpoints: vec![lab.url("")], role: NodeRole::Worker, ..TokenCreate::default() }
+    TokenCreate { endpoints: vec![lab.url("")], ..TokenCreate::default() }
 }
 
 /// Returns a client that authenticates with the token.
@@ -80,7 +80,7 @@ async fn a_machine_joins_with_a_token_and_nothing_else() {
     let two = machine("two");
     let answer = joiner.join(&two.request).await.unwrap();
     assert_eq!((answer.id, answer.name.as_str(), answer.members.len()), (2, "two", 2));
-    assert_eq!(answer.members[1].role, NodeRole::Worker);
+    assert_eq!(answer.members[1].role, NodeRole::Voter);
     let credentials = two.key.complete(&answer.certificate, &answer.authorities).unwrap();
     let identity = credentials.identity();
     assert_eq!((identity.node_id, identity.role), (Some(2), Role::Node));

@@ -657,6 +657,12 @@ fn statics(nodes: &Nodes, rules: &Rules) -> Vec<ConstraintResult> {
         if refused.is_none() && !platform_fits(rules, info) {
             refused = Some(Refusal::Platform);
         }
+        if let Some((target, granted)) =
+            rules.withheld_target.as_ref().zip(info.granted_targets.as_ref())
+            && !granted.contains(target)
+        {
+            refused.get_or_insert(Refusal::BackupTarget);
+        }
         ConstraintResult { refused, violations }
     };
     (0..nodes.loads.len()).map(evaluate).collect()

@@ -67,7 +67,7 @@ impl Nodes {
             .concat();
         let config = format!(
             "{off}[node]\nname = 'n{number}'\n[api]\nlisten = ['127.0.0.1:{}']\n[docker]\nhost = 'unix://{}'\n\
-             [data]\ndir = '{}/data'\n[cluster]\nworkers = 'restricted'\nlisten = ['127.0.0.1:{}']\n",
+             [data]\ndir = '{}/data'\n[cluster]\nlisten = ['127.0.0.1:{}']\n",
             21_000 + number,
             self.engine.display(),
             dir.display(),

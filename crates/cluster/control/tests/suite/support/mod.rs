@@ -69,6 +69,7 @@ pub(crate) fn status(name: &str, index: u32) -> ReplicaStatus {
 pub(crate) fn node_status(id: u64) -> NodeStatus {
     NodeStatus {
         restricts_workers: false,
+        manager_keys: Vec::new(),
         id,
         name: format!("node-{id}"),
         addresses: vec!["127.0.0.1:1443".to_owned()],
