@@ -1,6 +1,7 @@
 //! Executes planned actions on the engine.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -16,6 +17,7 @@ use tokio::{
 
 use crate::{
     convert::{action_error, container_details, engine_problem, observed_container},
+    hooks,
     image_source::{ImageSource, NeededImage, is_image_id, local_name},
     infrastructure::list_networks,
     network::{NodeNetwork, bridge_address},
@@ -23,7 +25,7 @@ use crate::{
     probes,
     volume_checks::check_start,
     volume_seeds::VolumeSeeds,
-    volumes,
+    volumes, volumes_from,
 };
 
 /// Minimum interval between pull progress reports.
@@ -57,6 +59,8 @@ pub(crate) struct Executor {
     /// Records of the files seeded into volumes.
     volume_seeds: VolumeSeeds,
     shares: crate::shared_storage::MountedShares,
+    /// Why a `preStop` hook has failed, kept until the replica's action has ended.
+    hook_failures: Mutex<BTreeMap<ReplicaKey, String>>,
 }
 
 impl Executor {
@@ -82,6 +86,7 @@ impl Executor {
             past_logs,
             volume_seeds,
             shares: crate::shared_storage::MountedShares::default(),
+            hook_failures: Mutex::default(),
         }
     }
 
@@ -114,6 +119,39 @@ impl Executor {
         image_warning.into_iter().chain(self.engine.take_warnings(id)).collect()
     }
 
+    /// Takes the failure of a `preStop` hook in the replica's last action, if any.
+    pub(crate) fn take_hook_failure(&self, key: &ReplicaKey) -> Option<String> {
+        self.hook_failures.lock().unwrap_or_else(PoisonError::into_inner).remove(key)
+    }
+
+    /// Stops a container. A failed hook does not prevent that, and becomes a warning of the replica.
+    async fn stop(
+        &self,
+        key: &ReplicaKey,
+        id: &str,
+        signal: &str,
+        timeout: Duration,
+    ) -> Result<(), ActionError> {
+        let signal = (!signal.is_empty()).then_some(signal);
+        let stopped = hooks::stop(self.engine.as_ref(), id, signal, timeout).await;
+
+        if let Some(failure) = stopped.map_err(|error| action_error(&error))? {
+            let mut failures = self.hook_failures.lock().unwrap_or_else(PoisonError::into_inner);
+            failures.insert(key.clone(), failure);
+        }
+        Ok(())
+    }
+
+    /// Starts a container, and runs its hooks.
+    async fn start(&self, key: &ReplicaKey, id: &str) -> Result<(), ActionError> {
+        let starting = acquire_permit(&self.operations).await?;
+        self.recheck_data(key, id).await?;
+        self.engine.start(id).await.map_err(|error| action_error(&error))?;
+        drop(starting);
+
+        hooks::after_start(self.engine.as_ref(), id).await
+    }
+
     /// Stops and removes a container, optionally with its anonymous volumes.
     async fn remove(
         &self,
@@ -123,10 +161,9 @@ impl Executor {
         signal: &str,
         timeout: Duration,
     ) -> Result<(), ActionError> {
-        let signal = (!signal.is_empty()).then_some(signal);
         let stopping = acquire_permit(&self.stops).await?;
         let stopped = jiff::Timestamp::now();
-        self.engine.stop(id, signal, timeout).await.map_err(|error| action_error(&error))?;
+        self.stop(key, id, signal, timeout).await?;
         drop(stopping);
         let _turn = acquire_permit(&self.operations).await?;
         self.past_logs.save(self.engine.as_ref(), key, id, stopped).await;
@@ -203,7 +240,12 @@ impl Executor {
         for mount in spec.mounts.iter_mut().filter(|mount| deleted.contains(&mount.source)) {
             mount.must_exist = false;
         }
+        // The container of an operation works on scratch volumes, and must not reach live ones.
+        if !spec.labels.contains_key(crate::helpers::LABEL) {
+            volumes_from::mount_shared(engine, key, &mut spec).await?;
+        }
         if role == smr_engine::Role::Main {
+            hooks::add_label(&mut spec, &hash);
             let of_image = volumes::mount_declared(engine, key, service, &mut spec).await?;
             if let Some(warning) = volumes::unprepared_warning(&self.control, key, &of_image) {
                 self.images.warn_unless_pending(key, warning);
@@ -322,12 +364,15 @@ impl Executor {
                     .await
                     .map(Outcome::Created)
             }
-            Action::Start { id, .. } | Action::RestartOld { id } => {
-                let _turn = acquire_permit(&self.operations).await?;
-                self.recheck_data(key, &id).await?;
-                engine.start(&id).await.map_err(failed)?;
-                Ok(Outcome::Started)
-            }
+            Action::Start { id, .. } => self.start(key, &id).await.map(|()| Outcome::Started),
+            Action::RestartOld { id } => match self.start(key, &id).await {
+                // The planner would blame the successor for this check.
+                Err(hook) if hook.kind == ActionErrorKind::CheckFailed => {
+                    self.stop(key, &id, "", Duration::ZERO).await?;
+                    Err(ActionError { kind: ActionErrorKind::Refused, ..hook })
+                }
+                started => started.map(|()| Outcome::Started),
+            },
             Action::Resume { id, last_start } => {
                 let _turn = acquire_permit(&self.operations).await?;
                 self.recheck_data(key, &id).await?;
@@ -344,8 +389,7 @@ impl Executor {
             }
             Action::Stop { id, signal, timeout } => {
                 let _turn = acquire_permit(&self.stops).await?;
-                let signal = (!signal.is_empty()).then_some(signal.as_str());
-                engine.stop(&id, signal, timeout).await.map_err(failed)?;
+                self.stop(key, &id, &signal, timeout).await?;
                 let container = engine.inspect(&id).await.map_err(failed)?;
                 Ok(Outcome::Stopped(container.as_ref().map(observed_container)))
             }

@@ -19,6 +19,7 @@ mod debug_log;
 mod endpoint_publisher;
 mod engine_disk;
 mod helpers;
+mod hooks;
 mod host;
 mod image_digests;
 mod image_source;
@@ -44,6 +45,7 @@ mod volume_checks;
 mod volume_lister;
 mod volume_seeds;
 mod volumes;
+mod volumes_from;
 
 pub use agent::{Agent, Options};
 pub use container_routes::{RequiredRoute, RouteInstaller};

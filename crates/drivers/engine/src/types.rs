@@ -265,6 +265,8 @@ pub struct ExecRequest {
     pub user: Option<String>,
     /// Working directory; the container's when absent.
     pub working_dir: Option<String>,
+    /// Whether the command gets all capabilities.
+    pub privileged: bool,
     /// Initial terminal size.
     pub size: Option<TerminalSize>,
 }

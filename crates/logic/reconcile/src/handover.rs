@@ -122,6 +122,7 @@ pub fn handover_order(spec: &ContainersSpec) -> UpdateOrder {
     match explicit_order(spec) {
         // There is only one container with its name or its files.
         _ if spec.keep_container || !spec.engine_name.is_empty() => UpdateOrder::StopFirst,
+        _ if spec.engine.has_exclusive_address() => UpdateOrder::StopFirst,
         Some(order) => order,
         None if writes_to_volume(spec) || spec.restart != RestartPolicy::Always => {
             UpdateOrder::StopFirst

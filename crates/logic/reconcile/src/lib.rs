@@ -42,6 +42,7 @@ mod spread;
 mod variables;
 mod volume_names;
 mod volumes;
+mod writable_copies;
 mod writers;
 
 pub use access::{Access, Cause, ContainerKind, DataFacts, Restriction, Sources, access};
@@ -81,4 +82,5 @@ pub use volumes::{
     displaced_volumes, image_volume, is_mounted_by, is_same_service, pinning_volume,
     pinning_volumes, service_image_volume, service_of, shares_volumes, without_abandoned_volumes,
 };
+pub use writable_copies::mark_writable_copies;
 pub use writers::{Hold, Writer, hold_name, written_sources};

@@ -47,6 +47,7 @@ impl OneOff {
         replica.locations.prepare(Role::Main, &mut spec);
         spec.name = replica.status.key.generated_name();
         spec.ports.clear();
+        spec.options.clear_exclusive_addresses();
         // Proxies discover their backends by label.
         spec.labels.clear();
         spec.networks.iter_mut().for_each(|network| network.aliases.clear());

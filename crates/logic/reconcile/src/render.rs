@@ -314,7 +314,13 @@ fn container(
         labels,
         ports,
         mounts: mounts(key, at, spec, scope, needs)?,
+        volumes_from: spec.volumes_from.clone(),
         files: files(at, spec, scope)?,
+        read_only_paths: (spec.resources.iter().filter(|file| file.read_only))
+            .map(|file| file.mount_point.clone())
+            .collect(),
+        post_start: spec.post_start.clone(),
+        pre_stop: spec.pre_stop.clone(),
         directories: directories::file_directories(key, at, spec, scope)?,
         secrets: secrets::files(at, spec, scope)?,
         secret_paths: secrets::compose_secret_paths(spec, scope),

@@ -69,6 +69,7 @@ impl Definition {
                     }
                     Feature::Failover => spec.failover_fields(),
                     Feature::JobOptions => job_option_fields(spec),
+                    Feature::SafeDefaults => obeyed_fields(spec),
                     Feature::TakeOver => {
                         let networks = spec.networks.iter().enumerate();
                         let used =
@@ -229,6 +230,18 @@ fn collect_new_fields(spec: &ContainersSpec, root: &str, found: &mut Vec<String>
             }
         }
     }
+}
+
+/// Returns the container fields in use that require [`Feature::SafeDefaults`].
+fn obeyed_fields(spec: &ContainersSpec) -> Vec<String> {
+    let used = [
+        ("volumesFrom", !spec.volumes_from.is_empty()),
+        ("postStart", !spec.post_start.is_empty()),
+        ("preStop", !spec.pre_stop.is_empty()),
+        ("healthcheck", spec.healthcheck.as_ref().is_some_and(|it| it.inherits_command())),
+        ("networkOptions", spec.engine.networks_with_fixed_address().next().is_some()),
+    ];
+    used.iter().filter(|it| it.1).map(|it| it.0.to_owned()).collect()
 }
 
 /// Returns the fields in use that require [`Feature::JobOptions`].

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     quantity::{Bytes, Cpus},
-    spec::EngineOptions,
+    spec::{EngineOptions, Hook, VolumesFrom},
 };
 
 /// Everything that determines how a container is created. Containers with equal specs are
@@ -38,8 +38,21 @@ pub struct EngineSpec {
     pub ports: Vec<PortBinding>,
     /// Mounts.
     pub mounts: Vec<Mount>,
+    /// Objects whose volumes the node adds to `mounts`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes_from: Vec<VolumesFrom>,
     /// Files placed between creation and start.
     pub files: Vec<ContainerFile>,
+    /// Paths of the `files` that the container cannot change. Not part of the spec hash, so a
+    /// container that has writable copies is not replaced for that.
+    #[serde(skip)]
+    pub read_only_paths: Vec<String>,
+    /// Commands that the node runs after each start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub post_start: Vec<Hook>,
+    /// Commands that the node runs before it stops the container.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pre_stop: Vec<Hook>,
     /// Network mode: empty (engine default), `bridge`, `host`, `none` or a network's name.
     pub network_mode: String,
     /// Additional networks, connected before the container starts.
@@ -360,7 +373,8 @@ pub struct NetworkAttachment {
 /// Health check of the engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthCommand {
-    /// Command, run without a shell. Empty disables the check.
+    /// Command, run without a shell. When empty, the other fields change the image's check;
+    /// without any, that check is disabled.
     pub command: Vec<String>,
     /// Time between checks.
     pub interval: Option<Duration>,

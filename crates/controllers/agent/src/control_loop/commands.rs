@@ -185,6 +185,10 @@ impl ControlLoop {
                 let warnings = executor.warnings(&key, &created.id);
                 let _ = messages.send(Message::Warnings { key: key.clone(), warnings });
             }
+            if let Some(failure) = executor.take_hook_failure(&key) {
+                let _ =
+                    messages.send(Message::Warnings { key: key.clone(), warnings: vec![failure] });
+            }
             let _ = messages.send(Message::ActionFinished { key, kind, outcome });
         });
     }

@@ -103,6 +103,12 @@ fn apply_network_options(settings: &mut EndpointSettings, options: &Value) {
     if let Some(addresses) = list("LinkLocalIPs") {
         settings.ipam_config.get_or_insert_default().link_local_ips = Some(addresses);
     }
+    if let Some(address) = options["IPv4Address"].as_str() {
+        settings.ipam_config.get_or_insert_default().ipv4_address = Some(address.to_owned());
+    }
+    if let Some(address) = options["IPv6Address"].as_str() {
+        settings.ipam_config.get_or_insert_default().ipv6_address = Some(address.to_owned());
+    }
 }
 
 /// Builds the create request. It never sets a restart policy, because smr restarts containers
@@ -284,15 +290,14 @@ fn gpus(text: &str) -> Option<DeviceRequest> {
 }
 
 fn health_config(check: &HealthCommand) -> HealthConfig {
-    if check.command.is_empty() {
+    if *check == HealthCommand::default() {
         // Disable explicitly, or the image's health check would stay active.
         return HealthConfig { test: Some(vec!["NONE".to_owned()]), ..Default::default() };
     }
     let nanos = |t: Option<std::time::Duration>| t.map(|t| t.as_nanos() as i64);
     HealthConfig {
-        test: Some(
-            std::iter::once("CMD".to_owned()).chain(check.command.iter().cloned()).collect(),
-        ),
+        // Without a test, the engine takes the image's.
+        test: non_empty_list(&check.command).map(|words| [vec!["CMD".to_owned()], words].concat()),
         interval: nanos(check.interval),
         timeout: nanos(check.timeout),
         start_period: nanos(check.start_period),

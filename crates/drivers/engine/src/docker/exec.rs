@@ -100,6 +100,7 @@ impl DockerEngine {
             env: (!request.env.is_empty()).then_some(request.env),
             cmd: Some(request.command),
             user: request.user,
+            privileged: request.privileged.then_some(true),
             working_dir: request.working_dir,
             ..Default::default()
         };

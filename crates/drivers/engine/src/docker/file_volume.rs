@@ -1,9 +1,10 @@
 //! Delivers files that cannot be copied into a container.
 //!
-//! A file copied below a tmpfs mount is hidden when the container starts, and a read-only root
-//! accepts no files. Such files are stored in a per-container volume and mounted individually. The
-//! volume is filled over the engine's API through a helper container that is never started, so smr
-//! and the engine need no shared file system. It is removed with the container.
+//! A file copied below a tmpfs mount is hidden when the container starts, a read-only root accepts
+//! no files, and only a mount keeps root from changing one. Such files are stored in a per-container
+//! volume and mounted individually. The volume is filled over the engine's API through a helper
+//! container that is never started, so smr and the engine need no shared file system. It is removed
+//! with the container.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -61,6 +62,10 @@ enum FileDelivery {
 
 /// Chooses the delivery method based on the innermost mount that contains the file.
 fn delivery_for(spec: &EngineSpec, path: &str) -> FileDelivery {
+    if spec.read_only_paths.iter().any(|it| it == path) {
+        return FileDelivery::Mounted { read_only: true };
+    }
+
     let mounts = spec.mounts.iter().map(|it| (it.target.as_str(), it.kind, it.read_only));
     let memory = spec.tmpfs.keys().map(String::as_str).chain(["/dev"]);
     let directories = spec.directories.iter().map(|it| (it.target.as_str(), MountKind::Bind, true));
@@ -406,11 +411,13 @@ mod tests {
                 mount(MountKind::Volume, "/run/data", false),
                 mount(MountKind::Bind, "/fixed", true),
             ],
+            read_only_paths: vec!["/etc/fixed.conf".to_owned()],
             ..EngineSpec::default()
         };
         let mounted = |read_only| FileDelivery::Mounted { read_only };
         for (path, expected, with_read_only_root) in [
             ("/etc/app.conf", FileDelivery::Copied, mounted(true)),
+            ("/etc/fixed.conf", mounted(true), mounted(true)),
             ("/running/app.conf", FileDelivery::Copied, mounted(true)),
             ("/run/secrets/token", mounted(false), mounted(false)),
             ("/cache/seed", mounted(false), mounted(false)),

@@ -62,6 +62,14 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
         Outcome::Failed(_) if kind == ActionKind::Connect => {
             replica.memory.port_checks.record(now, [].into(), [].into())
         }
+        // The container has started, and a hook has failed in it.
+        Outcome::Failed(problem)
+            if problem.kind == ActionErrorKind::CheckFailed
+                && kind == ActionKind::Start(Role::Main) =>
+        {
+            record_start(now, replica.main.as_mut());
+            record_failure(now, replica, kind, problem, hash);
+        }
         Outcome::Failed(problem) => record_failure(now, replica, kind, problem, hash),
         Outcome::Created(container) => {
             replica.memory.startable = Some(container.id.clone());
@@ -96,13 +104,7 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
                 ActionKind::Start(Role::Init) => &mut replica.init,
                 _ => &mut replica.main,
             };
-            // An event may already have reported a later state, even an exit.
-            if let Some(container) =
-                slot.as_mut().filter(|container| container.state == EngineState::Created)
-            {
-                container.state = EngineState::Running;
-                container.started_at = Some(now);
-            }
+            record_start(now, slot.as_mut());
         }
         Outcome::Resumed(mut container) => {
             // An event may already have reported the end of this run.
@@ -128,6 +130,14 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
             replica.memory.failures = 0;
         }
         Outcome::Done => record_success(now, replica, kind),
+    }
+}
+
+fn record_start(now: Timestamp, container: Option<&mut ObservedContainer>) {
+    // An event may already have reported a later state, even an exit.
+    if let Some(container) = container.filter(|it| it.state == EngineState::Created) {
+        container.state = EngineState::Running;
+        container.started_at = Some(now);
     }
 }
 

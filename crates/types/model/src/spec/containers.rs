@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     engine_options::EngineOptions,
     files::{FileInfo, ResourceMount, SecretMount},
+    hooks::Hook,
     ingress::{Port, Route},
     placement::{Placement, Reschedule, Strategy, UpdatePolicy},
 };
@@ -83,6 +84,11 @@ pub struct ContainersSpec {
     /// Mounts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Volume>,
+    /// Objects of the same group whose volumes are mounted too, at the paths that `volumes` leaves
+    /// free. This shares the volumes that their images declare. One of their replicas must have a
+    /// container on the same node; see `placement.affinity`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes_from: Vec<VolumesFrom>,
     /// Container paths whose data is disposable or on every node, so that their mounts do not pin a
     /// replica to a node. A host path among them is never created. The label `io.smr.movable` adds
     /// paths, separated by commas. A change restarts nothing.
@@ -204,6 +210,13 @@ pub struct ContainersSpec {
     /// Time the process has to exit before it is killed; 10 s when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_timeout: Option<GoDuration>,
+    /// Commands that run in order after each start, before the replica can be ready. If one fails
+    /// or they take over 5 min, the container is stopped and counts as failed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub post_start: Vec<Hook>,
+    /// Commands that run in order before the stop signal. Their time is part of `stopTimeout`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pre_stop: Vec<Hook>,
     /// Health check run by the engine, shown in `inspect`. `{}` disables the image's check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthcheck: Option<Healthcheck>,
@@ -306,6 +319,9 @@ impl fmt::Debug for ContainersSpec {
             .iter_mut()
             .flat_map(|job| job.command.iter_mut().chain(&mut job.entrypoint))
             .for_each(hide);
+        for hook in redacted.post_start.iter_mut().chain(&mut redacted.pre_stop) {
+            hook.command.iter_mut().chain(&mut hook.envs).for_each(hide);
+        }
         redacted.backup = None;
         redacted.configuration.values_mut().for_each(hide);
         f.write_str("ContainersSpec ")?;
@@ -534,6 +550,17 @@ pub struct Volume {
     pub file_info: Option<FileInfo>,
 }
 
+/// An object whose volumes a container shares.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct VolumesFrom {
+    /// Name of a `containers` object of the same group.
+    pub name: String,
+    /// Mounts its volumes without write access.
+    #[serde(skip_serializing_if = "is_default")]
+    pub read_only: bool,
+}
+
 /// The type of a mount.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum VolumeType {
@@ -588,7 +615,8 @@ pub enum SpreadKind {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Healthcheck {
-    /// Command; success is exit code 0. Omitting it disables the check, including the image's.
+    /// Command; success is exit code 0. When absent, the other fields change the image's check;
+    /// without any, that check is disabled.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
     /// Time between checks.
@@ -606,6 +634,13 @@ pub struct Healthcheck {
     /// Consecutive failures before the container counts as unhealthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
+}
+
+impl Healthcheck {
+    /// Returns whether it only changes the timing of the image's check.
+    pub fn inherits_command(&self) -> bool {
+        self.command.is_empty() && *self != Self::default()
+    }
 }
 
 /// A host device.

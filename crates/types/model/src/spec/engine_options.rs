@@ -89,6 +89,7 @@ options! {
     host_config: Map { docker: ByHand, compose: Absent,
         swarm: ByHand, change: Recreate, since: DockerApi }
     /// By network, the container's `MacAddress`, `LinkLocalIPs`, `Links` and `DriverOpts` there.
+    /// On a network that does not span nodes, also its `IPv4Address` and `IPv6Address`.
     network_options: Map { docker: ByHand, compose: Absent,
         swarm: Absent, change: InPlace, since: NetworkOptions }
 }
@@ -120,7 +121,31 @@ pub const HOST_CONFIG_KEYS: &[(&str, &str)] = &[
 ];
 const THROTTLE: &str = r#"[{"Path": "/dev/sda", "Rate": 1000}]"#;
 
+/// The keys of `networkOptions` that are addresses.
+const EXCLUSIVE_KEYS: [&str; 4] = ["IPv4Address", "IPv6Address", "MacAddress", "LinkLocalIPs"];
+
 impl EngineOptions {
+    /// Returns the networks on which the container has a fixed IP address.
+    pub fn networks_with_fixed_address(&self) -> impl Iterator<Item = &str> {
+        let has_address = |options: &serde_json::Value| {
+            options.get("IPv4Address").or(options.get("IPv6Address")).is_some()
+        };
+        self.network_options.iter().filter(move |it| has_address(it.1)).map(|it| it.0.as_str())
+    }
+
+    /// Returns whether the container has an address that no second container may have at the same time.
+    pub fn has_exclusive_address(&self) -> bool {
+        let mut all = self.network_options.values();
+        all.any(|options| EXCLUSIVE_KEYS.iter().any(|key| options.get(key).is_some()))
+    }
+
+    /// Removes those addresses, for a container that runs beside its replica.
+    pub fn clear_exclusive_addresses(&mut self) {
+        for options in self.network_options.values_mut().filter_map(|it| it.as_object_mut()) {
+            options.retain(|key, _| !EXCLUSIVE_KEYS.contains(&key.as_str()));
+        }
+    }
+
     /// Resets the limits that an engine can change on an existing container.
     pub fn clear_limits(&mut self) {
         for option in CONTAINER_OPTIONS.iter().filter(|it| it.change == OptionChange::InPlace) {

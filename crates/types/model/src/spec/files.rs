@@ -42,7 +42,8 @@ pub struct ResourceMount {
     /// both sides.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub host_path: String,
-    /// With `hostPath`: the container cannot write to the file.
+    /// The container cannot write to the file. Setting it on a copy replaces no container; the next
+    /// one gets it.
     #[serde(skip_serializing_if = "is_default")]
     pub read_only: bool,
     /// With `hostPath`: SELinux relabeling, as for `volumes`.

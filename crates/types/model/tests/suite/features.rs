@@ -47,6 +47,19 @@ fn the_fields_of_docker_run_need_their_version() {
 }
 
 #[test]
+fn hooks_shared_volumes_and_fixed_addresses_need_their_version() {
+    let text = "kind: containers\nmeta: {group: a, name: b}\nspec: {image: x, volumesFrom: [{name: c}], \
+                postStart: [{command: [a]}], preStop: [{command: [a]}], healthcheck: {retries: 1}, \
+                networkOptions: {lan: {IPv4Address: 192.0.2.5}}}";
+    let (definitions, _) = parse(text, &SourceName::new("f")).into_result().unwrap();
+
+    assert_eq!(
+        definitions[0].fields_requiring(Feature::SafeDefaults).join(" "),
+        "spec.volumesFrom spec.postStart spec.preStop spec.healthcheck spec.networkOptions"
+    );
+}
+
+#[test]
 fn stored_levels_keep_their_meaning() {
     let levels: Vec<_> = Feature::ALL.iter().map(|it| it.level()).collect();
     assert!(levels.starts_with(&[0, 1, 1, 1, 1, 2, 3, 4, 5, 6, 7, 8]) && levels.is_sorted());
