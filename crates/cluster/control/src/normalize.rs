@@ -25,6 +25,9 @@ impl Control {
         spec.complete_on_success &= stored.is_none_or(|it| it.complete_on_success);
         self.resolve_port_modes(spec, stored)?;
         self.resolve_network_case(spec, stored)?;
+        if let Some(stored) = stored {
+            smr_reconcile::mark_writable_copies(spec, stored);
+        }
         if let Some(stored) = stored.filter(|it| runs && it.volumes.iter().any(|it| it.movable))
             && let Some(known) = self.row(&LOCATIONS.key(&first))?
             && smr_reconcile::is_same_service(spec, stored, &known)

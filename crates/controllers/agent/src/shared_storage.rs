@@ -93,7 +93,7 @@ pub(crate) async fn hold(
         let SoleWriter { key, containers, stop_timeout, .. } = writer;
         tracing::warn!(replica = %key, "stopping {key}: the cluster may start it elsewhere with its data");
         for id in containers {
-            if let Err(error) = engine.stop(&id, None, stop_timeout).await {
+            if let Err(error) = crate::hooks::stop(engine, &id, None, stop_timeout).await {
                 tracing::error!(replica = %key, error = %error_chain(&error), "failed to stop {key}");
             }
         }

@@ -15,7 +15,7 @@ use crate::{
 /// The specifications in a `containers` definition and, below, their fields that [`mask_variables`]
 /// may change.
 const SPECS: [&str; 2] = ["spec", "initContainer"];
-const MASKED_FIELDS: [&str; 10] = [
+const MASKED_FIELDS: [&str; 12] = [
     "envs",
     "configuration",
     "entrypoint",
@@ -23,6 +23,8 @@ const MASKED_FIELDS: [&str; 10] = [
     "healthcheck",
     "readiness",
     "liveness",
+    "postStart",
+    "preStop",
     "jobs",
     "backup",
     "labels",
@@ -152,7 +154,7 @@ fn mask_spec(spec: &mut Value) {
                     backup.pointer_mut(command).into_iter().for_each(mask);
                 }
             }
-            ("readiness" | "liveness" | "jobs", Value::Array(checks)) => {
+            ("readiness" | "liveness" | "jobs" | "postStart" | "preStop", Value::Array(checks)) => {
                 checks.iter_mut().for_each(mask_check);
             }
             (name, value) if MASKED_FIELDS.contains(&name) => mask(value),
@@ -180,7 +182,7 @@ fn mask_check(check: &mut Value) {
     let Value::Object(fields) = check else { return mask(check) };
     for (name, value) in fields {
         match name.as_str() {
-            "command" | "entrypoint" | "body" => mask(value),
+            "command" | "entrypoint" | "body" | "envs" => mask(value),
             "url" => {
                 if let Some(hidden) = value.as_str().and_then(hide_login) {
                     *value = Value::from(hidden);
@@ -227,6 +229,12 @@ fn restore_field(field: &str, new: &mut Value, old: Option<&Value>, path: &str) 
         "readiness" | "liveness" => {
             listed(new, &|index, check| restore_check(index, check, stored))
         }
+        "postStart" | "preStop" => listed(new, &|index, hook| {
+            ["command", "envs"].into_iter().all(|field| {
+                let old = stored.get(index).and_then(|old| old.get(field));
+                hook.get_mut(field).is_none_or(|it| restore_list(it, old))
+            })
+        }),
         "jobs" => listed(new, &|_, job| {
             let old = stored.iter().find(|old| old["name"] == job["name"]);
             ["command", "entrypoint"].into_iter().all(|field| {
@@ -317,6 +325,8 @@ impl ContainersSpec {
             || all(&self.entrypoint)
             || all(&self.args)
             || self.backup.iter().flat_map(|it| it.commands()).any(|it| all(it))
+            || (self.post_start.iter().chain(&self.pre_stop))
+                .any(|hook| all(&hook.command) || all(&hook.envs))
             || self.jobs.iter().any(|job| all(&job.command) || all(&job.entrypoint))
             || self.healthcheck.as_ref().is_some_and(|check| all(&check.command))
             || self.readiness.iter().chain(&self.liveness).any(Probe::is_masked)
@@ -326,6 +336,19 @@ impl ContainersSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_command_and_variables_of_a_hook_are_masked_and_restored() {
+        let hook = json!({"command": ["flush", "hunter2"], "envs": ["A=hunter2"], "user": "root"});
+        let stored = json!({"spec": {"postStart": [hook], "preStop": [hook]}});
+
+        let mut masked = stored.clone();
+        mask_variables(&mut masked);
+        assert!(!masked.to_string().contains("hunter2") && masked.to_string().contains("root"));
+
+        assert_eq!(restore_variables(&mut masked, Some(&stored)), None);
+        assert_eq!(masked, stored);
+    }
 
     fn definition() -> Value {
         json!({

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use smr_keyspace::OBJECTS;
 use smr_mesh::{Lease, Pools, SubnetKey, check_pool, choose_isolated};
-use smr_model::{Definition, Kind, ObjectKey, Spec, spec::NetworkSpec};
+use smr_model::{
+    Definition, Kind, ObjectKey, Spec,
+    spec::{ContainersSpec, ENCRYPTED_OPTION, NetworkSpec},
+};
 use smr_state::Txn;
 
 use super::{LeaseError, NetworkHandle, lease_key, take_subnet};
@@ -137,9 +140,27 @@ impl NetworkHandle<'_> {
 }
 
 impl Control {
-    /// Rejects a network with driver `overlay` that conflicts with the existing configuration.
+    /// Rejects a fixed address on an overlay network, where each node has its own subnet.
+    fn check_fixed_addresses(&self, key: &ObjectKey, spec: &ContainersSpec) -> Result<(), Error> {
+        for name in spec.engine.networks_with_fixed_address() {
+            if name == CLUSTER_NETWORK || self.network().overlay_networks()?.contains_key(name) {
+                let message =
+                    format!("a fixed address cannot be kept on `{name}`, which spans nodes");
+                let hint = "remove it and use the service's name; in a Compose file, \
+                    `x-smr: {ignore: [ipv4_address, ipv6_address]}` runs the service without it";
+                return Err(Error::invalid(key, "spec.networkOptions", message, hint));
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects a network with driver `overlay`, or an address on one, that conflicts with the
+    /// existing configuration.
     pub(crate) fn check_overlay_network(&self, wanted: &Definition) -> Result<(), Error> {
         let key = wanted.key();
+        if let Spec::Containers(spec, _) = &wanted.spec {
+            return self.check_fixed_addresses(&key, spec);
+        }
         let Spec::Network(spec) = &wanted.spec else { return Ok(()) };
         if spec.is_overlay() && key.name == CLUSTER_NETWORK {
             let (message, hint) = (
@@ -155,6 +176,15 @@ impl Control {
             return Err(Error::invalid(&key, "prefix", message, format!("use `{prefix}`")));
         }
         let state = self.network().state()?;
+        if let Some(backend) = state.config.as_ref().map(|it| it.backend.family())
+            && backend != "wireguard"
+            && spec.options.contains_key(ENCRYPTED_OPTION)
+        {
+            let message = format!("the overlay backend `{backend}` encrypts no network");
+            let hint =
+                "set `overlay.backend` to `wireguard`, or remove the option to send plain text";
+            return Err(Error::invalid(&key, "spec.options.encrypted", message, hint));
+        }
         // Without an overlay there is nothing to check against. The replicas' status will report
         // that.
         let (Ok(pool), Some(config)) = (network.spec.ipv4_address_pool.parse(), state.config)

@@ -163,8 +163,9 @@ impl Control {
                 let stored = project.services.get(&*meta.name).map(|(it, _)| *it);
                 let mut resolved = spec.clone();
                 self.resolve_port_modes(&mut resolved, stored)?;
-                let has_host_ports =
-                    resolved.ports.iter().any(|it| !it.host.is_empty() && !it.is_ingress());
+                // Replicas on one node can each get a port of a range.
+                let has_host_ports = smr_model::port_ranges(&resolved.ports)
+                    .any(|(port, range)| !port.is_ingress() && range.fixed_host().is_some());
                 reused.warnings.extend(project.share_volumes(
                     &meta.name,
                     spec,

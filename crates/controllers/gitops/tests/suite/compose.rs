@@ -72,7 +72,7 @@ async fn executables_stay_executable_and_ignored_fields_are_reported() {
     let compose = "services:
   web:
     image: busybox
-    mac_address: 02:42:ac:11:00:02
+    cpu_count: 2
     volumes: ['./start.sh:/start.sh', './tools:/tools:ro', './site.conf:/etc/site.conf']
 ";
     let files = [
@@ -108,10 +108,10 @@ async fn executables_stay_executable_and_ignored_fields_are_reported() {
     assert_eq!(modes("resources", "permissions"), files, "{web:#}");
     assert_eq!(modes("volumes", "fileInfo"), [pair("/tools", Some(0o755))], "{web:#}");
     let [note] = status.notes.as_slice() else { panic!("{:?}", status.notes) };
-    assert!(note.contains("compose.yaml:4:") && note.contains("mac_address"), "{note}");
+    assert!(note.contains("compose.yaml:4:") && note.contains("cpu_count"), "{note}");
 
     // The notes disappear along with their cause.
-    let plain = compose.replace("    mac_address: 02:42:ac:11:00:02\n", "");
+    let plain = compose.replace("    cpu_count: 2\n", "");
     repository.commit("Second", &[("compose.yaml", &plain)]).unwrap();
     assert!(it.refresh("app").await.notes.is_empty());
 }

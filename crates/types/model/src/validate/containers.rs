@@ -78,6 +78,9 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
         ("jobs", !init.jobs.is_empty()),
         ("backup", init.backup.is_some()),
         ("standby", init.standby.is_some()),
+        ("postStart", !init.post_start.is_empty()),
+        ("preStop", !init.pre_stop.is_empty()),
+        ("volumesFrom", !init.volumes_from.is_empty()),
     ] {
         if is_set {
             problems.error(

@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// An entry of `networkOptions` with every key that it may have.
-const NETWORK_OPTIONS: &str = r#"{"MacAddress": "02:00:00:00:00:01", "LinkLocalIPs": ["169.254.0.1"], "Links": ["db:alias"], "DriverOpts": {}}"#;
+const NETWORK_OPTIONS: &str = r#"{"MacAddress": "02:00:00:00:00:01", "LinkLocalIPs": ["169.254.0.1"], "Links": ["db:alias"], "DriverOpts": {}, "IPv4Address": "192.0.2.5", "IPv6Address": "2001:db8::5"}"#;
 
 pub(super) fn all(options: &EngineOptions, root: &str, problems: &mut Problems) {
     for (key, value) in &options.host_config {

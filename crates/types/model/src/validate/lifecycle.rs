@@ -12,6 +12,14 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     } else if !name.is_empty() && (spec.replica_count() > 1 || spec.is_global()) {
         problems.error(path, "requires a single replica", "two containers cannot have one name");
     }
+    hooks(spec, root, problems);
+    if let Some(network) = spec.engine.networks_with_fixed_address().next()
+        && (spec.replica_count() > 1 || spec.is_global())
+    {
+        let message = format!("a fixed address on `{network}` requires a single replica");
+        let hint = "two containers cannot have one address";
+        problems.error(format!("{root}.networkOptions"), message, hint);
+    }
     if spec.manual_start && !spec.keep_container {
         problems.error(format!("{root}.manualStart"), "requires `keepContainer: true`", "");
     }
@@ -44,5 +52,18 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         let hint = "set `restart` to `never` or `on-failure`";
         let message = "has no effect with `restart: always`";
         problems.warning(format!("{root}.removeWhenDone"), message, hint);
+    }
+}
+
+fn hooks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
+    for (field, hooks) in [("postStart", &spec.post_start), ("preStop", &spec.pre_stop)] {
+        if !hooks.is_empty() && (spec.schedule.is_some() || spec.keep_container) {
+            let message = "cannot be combined with `schedule` or `keepContainer`";
+            problems.error(format!("{root}.{field}"), message, "make it part of the command");
+        }
+        for (index, _) in hooks.iter().enumerate().filter(|(_, hook)| hook.command.is_empty()) {
+            let hint = "write a list, such as `[touch, /data/ready]`";
+            problems.error(format!("{root}.{field}[{index}].command"), "is missing", hint);
+        }
     }
 }

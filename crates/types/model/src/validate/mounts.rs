@@ -32,9 +32,6 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         let path = format!("{root}.resources[{index}]");
         if !resource.host_path.is_empty() {
             absolute(&resource.host_path, format!("{path}.hostPath"), problems);
-        } else if resource.read_only {
-            let hint = "the file is copied into the container; `readOnly` applies only to files with a `hostPath`";
-            problems.warning(format!("{path}.readOnly"), "is accepted but has no effect", hint);
         }
         selinux_label(&resource.selinux, &path, problems);
         let path = format!("{path}.mountPoint");

@@ -1,7 +1,7 @@
 //! Validation of readiness, liveness and engine health checks.
 
 use super::{Problems, is_template};
-use crate::spec::{ContainersSpec, Healthcheck, Probe};
+use crate::spec::{ContainersSpec, Probe};
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, probe) in spec.readiness.iter().enumerate() {
@@ -37,10 +37,6 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
     if let Some(check) = &spec.healthcheck {
         let path = format!("{root}.healthcheck");
-        if check.command.is_empty() && *check != Healthcheck::default() {
-            let hint = "specify a command, or use `healthcheck: {}` for no check";
-            problems.error(format!("{path}.command"), "is missing", hint);
-        }
         for (name, value) in [("interval", check.interval), ("timeout", check.timeout)] {
             if value.is_some_and(|v| v.0.as_millis() == 0) {
                 problems.error(format!("{path}.{name}"), "must be at least 1ms", "");
