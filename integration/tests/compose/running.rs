@@ -20,12 +20,10 @@ done
 for name; do (answer=$(timeout 4 wget -qO- $name:8080/me) && echo "name $name $answer") & done; wait"#;
 
 /// The start of a fact that may differ, whether only `smr` may have it, and its topic in the manual.
-const ALLOWED: [(&str, bool, &str); 5] = [
+const ALLOWED: [(&str, bool, &str); 3] = [
     ("variable HOSTNAME=", false, "host name"),
     ("name link-", true, "scope of aliases"),
     ("name alias-", true, "scope of aliases"),
-    ("writable /m/file", true, "copied files"),
-    ("writable /m/config", true, "copied files"),
 ];
 
 fn service(random: &mut Random, index: usize) -> Value {
@@ -49,11 +47,7 @@ fn service(random: &mut Random, index: usize) -> Value {
         ("configs", json!([{"source": "settings", "target": "/m/config"}])),
     ];
     let inherits = index > 0 && random.chance(35);
-    // `volumes_from` does not bring these, as `apply` warns.
-    let is_needed = |field| inherits && matches!(field, "secrets" | "configs");
-    for (field, value) in
-        options.into_iter().filter(|(field, _)| random.chance(50) || is_needed(*field))
-    {
+    for (field, value) in options.into_iter().filter(|_| random.chance(50)) {
         service[field] = value;
     }
     service["environment"]["TEXT"] =

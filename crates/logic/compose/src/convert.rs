@@ -5,9 +5,12 @@ mod addresses;
 mod checks;
 mod content;
 mod directories;
+mod hooks;
+mod host_config;
 mod mount_options;
 mod mounts;
 mod network_mode;
+mod network_options;
 mod networks;
 mod objects;
 mod placement;
@@ -76,6 +79,7 @@ pub fn convert(
     files: &dyn Files,
     report: &mut Report,
 ) -> Vec<Definition> {
+    report.raise_deferred_errors();
     let (project, step_owners) = steps::expand(project, report);
     let project = &*project;
     let mut directories = Directories::default();
@@ -212,8 +216,9 @@ impl Converter<'_> {
             let location = service.location.clone();
             containers.push(Object { kind: "containers", name: object, location, spec });
         }
-        self.check_fixed_addresses();
         objects.extend(std::mem::take(&mut self.contents.objects));
+        self.check_fixed_addresses(containers.iter().chain(&objects));
+        self.unsupported_files();
         let mut declared = BTreeMap::new();
         for Object { kind, name, location, .. } in &objects {
             if let Some(other) = declared.insert((*kind, name), location) {
@@ -283,6 +288,7 @@ impl Converter<'_> {
         self.process(name, service, &mut spec);
         self.network_mode(name, service, &mut spec);
         self.attachments(name, service, &mut spec);
+        self.network_options(name, service, &mut spec);
         let uncloud = self.uncloud_ports(name, service);
         self.ports(name, service, &uncloud.ports, &mut spec);
         self.routes(name, service, &uncloud.routes, &mut spec);
@@ -290,8 +296,10 @@ impl Converter<'_> {
         self.mounts(name, service, &mut spec);
         self.dependencies(name, service, &mut spec);
         self.health(name, service, &mut spec);
-        self.limits(name, service, &mut spec);
+        process::limits(service, &mut spec);
+        self.host_config(name, service, &mut spec);
         self.options(name, service, &mut spec);
+        self.hooks(service, &mut spec);
         self.placement(name, service, &mut spec);
         self.update(name, service, &mut spec);
         spec
@@ -389,12 +397,7 @@ mod tests {
         let options = crate::Options { directory_name: "shop".to_owned(), ..Default::default() };
         let (project, mut report) = crate::load(&["compose.yaml".into()], &options, &files);
         convert(&project, ConvertOptions::default(), &files, &mut report);
-        report
-            .issues
-            .iter()
-            .filter(|it| it.is_error() || it.path.ends_with("check"))
-            .map(ToString::to_string)
-            .collect()
+        report.issues.iter().filter(|it| it.is_error()).map(ToString::to_string).collect()
     }
 
     #[test]
@@ -408,13 +411,6 @@ mod tests {
                 issues(&format!("services: {{web: {{image: web, {service}}}}}\n{declared}\n"));
             assert!(found.len() == 1 && found[0].contains("maps to the object name"), "{found:?}");
         }
-    }
-
-    #[test]
-    fn a_health_check_without_a_test_is_a_warning_only_if_it_sets_something() {
-        let count =
-            |check| issues(&format!("services: {{a: {{image: a, healthcheck: {check}}}}}")).len();
-        assert_eq!(["{disable: false}", "{}", "{interval: 5s}"].map(count), [0, 0, 1]);
     }
 
     #[test]

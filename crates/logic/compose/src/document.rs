@@ -45,6 +45,32 @@ impl Map {
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Calls `visit` with each string value and its location. `at` is that of the mapping.
+    pub(crate) fn visit_texts(
+        &self,
+        at: &SourceLocation,
+        visit: &mut dyn FnMut(&str, &SourceLocation),
+    ) {
+        for (_, value, location) in &self.0 {
+            value.visit_texts(location.as_ref().unwrap_or(at), visit);
+        }
+    }
+}
+
+impl Yaml {
+    fn visit_texts(&self, at: &SourceLocation, visit: &mut dyn FnMut(&str, &SourceLocation)) {
+        match self {
+            Self::Text(text) => visit(text, at),
+            Self::Literal(_) => {}
+            Self::List(items) => {
+                for (item, location) in items {
+                    item.visit_texts(location.as_ref().unwrap_or(at), visit);
+                }
+            }
+            Self::Map(map) => map.visit_texts(at, visit),
+        }
+    }
 }
 
 impl From<&str> for Yaml {

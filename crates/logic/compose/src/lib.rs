@@ -23,6 +23,7 @@ mod dotenv;
 mod extend;
 mod files;
 mod git_ignore;
+mod hook;
 mod load;
 mod location;
 mod model;

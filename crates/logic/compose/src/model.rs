@@ -51,6 +51,7 @@ fields! {
         internal: bool,
         ipam: Ipam,
         labels: Labels,
+        x_smr as "x-smr": RawValue,
     }
 }
 
@@ -87,6 +88,7 @@ fields! {
         file: FilePath,
         labels: Labels,
         template_driver: String,
+        x_smr as "x-smr": RawValue,
     }
 }
 

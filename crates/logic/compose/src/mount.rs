@@ -161,6 +161,11 @@ impl Mount {
                     bind.propagation = Some(at(option));
                 }
                 "cached" | "delegated" | "consistent" => {}
+                _ if resembles_read_only(option) => {
+                    let message =
+                        format!("`{option}` is no option, so the mount would be writable");
+                    reader.defer_error(node, &message, "write `ro`");
+                }
                 _ => {
                     let hint = "allowed: `ro`, `rw`, `z`, `Z`, `nocopy` and the propagation modes";
                     let message = format!("unknown mount option `{option}` is ignored");
@@ -228,6 +233,11 @@ impl Item for Mount {
     fn duplicate_warning(&self) -> Option<String> {
         Some(format!("duplicate mount point `{}`", self.target()))
     }
+}
+
+fn resembles_read_only(option: &str) -> bool {
+    let letters = option.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
+    matches!(letters.as_str(), "r" | "ro" | "r0" | "rro" | "readonly")
 }
 
 /// Removes repeated slashes, trailing slashes and `.` components from a container path.

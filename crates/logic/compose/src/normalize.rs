@@ -45,6 +45,8 @@ pub(crate) fn project(
     }
     for service in project.services.entries.values() {
         let steps = service.pre_start.iter().flat_map(|it| &it.0).flat_map(|it| &it.environment);
+        let hooks = service.post_start.iter().chain(&service.pre_stop).flat_map(|it| &it.0);
+        let steps = steps.chain(hooks.flat_map(|it| &it.environment));
         let pairs = steps.chain(service.build.iter().flat_map(|it| &it.args)).flat_map(|it| &it.0);
         for (name, _) in pairs.filter(|(_, it)| it.is_none()) {
             if let Some(value) = variables.get(name) {

@@ -142,6 +142,12 @@ impl<'a> Reader<'a> {
         self.report.warning(&location, &self.path, message, hint);
     }
 
+    /// Reports a value that is read as in Compose, but must not be deployed.
+    pub(crate) fn defer_error(&mut self, node: &Node, message: &str, hint: &str) {
+        let location = self.location(node.position);
+        self.report.defer_error(&location, &self.path, message, hint);
+    }
+
     /// Charges one `T` to the budget and returns whether it fits. A few bytes of input can expand
     /// to a large value.
     pub(crate) fn charge<T>(&mut self, node: &Node) -> bool {

@@ -22,6 +22,8 @@ pub struct Report {
     pub issues: Vec<Issue>,
     /// Intentional differences from the behavior of `docker compose`.
     pub notes: Vec<Issue>,
+    /// Mistakes that Compose reads without complaint. They become errors when the project is converted.
+    deferred: Vec<Issue>,
     reported: BTreeSet<String>,
     errors: usize,
     warnings: usize,
@@ -96,6 +98,25 @@ impl Report {
         if self.reported.insert(issue.to_string()) {
             self.extend(vec![issue]);
         }
+    }
+
+    /// Records an error that does not keep the project from being loaded, only from being converted.
+    pub(crate) fn defer_error(
+        &mut self,
+        at: &SourceLocation,
+        path: &str,
+        message: &str,
+        hint: &str,
+    ) {
+        let issue = issue(Severity::Error, at, path, message, hint);
+        if self.deferred.len() < MAX_ISSUES && self.reported.insert(issue.to_string()) {
+            self.deferred.push(issue);
+        }
+    }
+
+    pub(crate) fn raise_deferred_errors(&mut self) {
+        let deferred = std::mem::take(&mut self.deferred);
+        self.extend(deferred);
     }
 
     pub(crate) fn note(&mut self, at: &SourceLocation, path: &str, message: &str, hint: &str) {

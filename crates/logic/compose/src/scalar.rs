@@ -215,13 +215,26 @@ impl Read for Mode {
             reader.error(node, &format!("invalid file mode `{text}`"), hint);
             return None;
         };
-        if octal.is_none() && text.len() == 3 && text.chars().all(|c| ('0'..'8').contains(&c)) {
+        let looks_octal = text.len() == 3 && text.chars().all(|c| ('0'..'8').contains(&c));
+        if octal.is_none() && looks_octal && !is_usual_mode(mode) {
             let message =
                 format!("`{text}` has no leading 0, so it is decimal and means 0{mode:o}");
-            reader.warning(node, &message, &format!("write `0{text}`"));
+            reader.defer_error(
+                node,
+                &message,
+                &format!("write `0{text}`, or `0{mode:o}` if you mean that"),
+            );
         }
         Some(Self(mode))
     }
+}
+
+/// Returns whether a decimal number is likely meant as one, as `docker compose config` writes `256`
+/// for 0400: nobody may do more than the owner, and whoever has any access can read.
+fn is_usual_mode(mode: u32) -> bool {
+    let [owner, group, others] = [mode >> 6, mode >> 3 & 7, mode & 7];
+    let is_ordered = group & !owner == 0 && others & !group == 0;
+    is_ordered && [owner, group, others].iter().all(|access| matches!(access, 0 | 4..=7))
 }
 
 /// A path on the machine that has the Compose file.

@@ -9,6 +9,7 @@ use crate::{
     collection::{Item, Labels, List, Pairs, RawValue, Table},
     command::Command,
     deploy::{Deploy, Devices},
+    hook::Hooks,
     location::Located,
     mount::Mount,
     port::Port,
@@ -103,9 +104,9 @@ named_fields! {
         pids_limit: Int,
         platform: String,
         ports: List<Port>,
-        post_start: RawValue,
+        post_start: Hooks,
         pre_start: List<Step>,
-        pre_stop: RawValue,
+        pre_stop: Hooks,
         privileged: bool,
         profiles: List<String>,
         provider: RawValue,
@@ -177,6 +178,14 @@ impl Service {
     /// Returns a copy that runs as the user of its image, and drops no capability.
     pub(crate) fn without_user_limits(&self) -> Self {
         Self { user: None, cap_drop: None, ..self.clone() }
+    }
+
+    /// Returns whether `x-smr` has more than `ignore`, and so concerns the routes of another proxy.
+    pub(crate) fn asks_for_proxy_routes(&self) -> bool {
+        self.x_smr.as_ref().is_some_and(|settings| match settings.0.as_object() {
+            Some(fields) => fields.iter().any(|(key, it)| key != "ignore" || !it.is_array()),
+            None => true,
+        })
     }
 
     pub(crate) fn always_pulls(&self) -> bool {

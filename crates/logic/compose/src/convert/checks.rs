@@ -27,7 +27,7 @@ fn may_be_one_off(service: &Service) -> bool {
         && service.expose.as_ref().is_none_or(|it| it.0.is_empty())
         && service.x_routes.as_ref().is_none_or(|it| it.0.is_empty())
         && service.x_ports.is_none()
-        && service.x_smr.is_none()
+        && !service.asks_for_proxy_routes()
         && service.healthcheck.is_none()
 }
 
@@ -92,17 +92,33 @@ impl Converter<'_> {
                 return self.error(name, "restart", &written.location, &message, hint);
             }
         };
-        if tries.is_some() && policy.is_none_or(|it| it.max_attempts.is_none()) {
-            let message = "the retry limit is ignored: the container is restarted indefinitely";
-            let hint = "set `deploy.restart_policy.max_attempts` to limit the restarts";
-            self.note(name, "restart", &written.location, message, hint);
-        }
         if word == "on-failure" && (job.is_some() || self.conditions.completed.contains(name)) {
             self.retried_jobs.insert(service_object_name(&self.group, name));
         }
         spec.put("restart", word, &written.location);
-        if let Some(policy) = policy.filter(|_| word != "never") {
+        if word == "never" {
+            return;
+        }
+
+        if let Some(policy) = policy {
             restart_limits(policy, spec);
+        }
+        if let Some(tries) = tries.filter(|_| policy.is_none_or(|it| it.max_attempts.is_none())) {
+            match tries.parse::<u32>() {
+                // As in Docker, 0 means no limit.
+                Ok(0) => {}
+                Ok(tries) => spec.put("restartAttempts", tries, &written.location),
+                Err(_) => {
+                    let message = format!("`{tries}` is not a number of retries");
+                    self.error(
+                        name,
+                        "restart",
+                        &written.location,
+                        &message,
+                        "write `on-failure:3`",
+                    );
+                }
+            }
         }
     }
 
@@ -156,10 +172,8 @@ impl Converter<'_> {
                     self.warning(name, "healthcheck", &check.location, &message, "ask `localhost`");
                 }
             } else if !healthcheck(check, &[]).is_empty() {
-                let message = "cannot override the image's health check without a `test` command";
-                let hint =
-                    "add `test: [CMD, ...]`; otherwise the image's health check is used unchanged";
-                self.warning(name, "healthcheck", &check.location, message, hint);
+                // Without a `test`, these are the timings of the image's check.
+                spec.put("healthcheck", healthcheck(check, &[]), &check.location);
             }
             if is_off && self.conditions.healthy.contains(name) {
                 let message = "is disabled, but another service waits for this one to be healthy";

@@ -65,6 +65,13 @@ impl Converter<'_> {
             };
             if is_host_path {
                 map = map.with(field, option.as_str());
+            } else if field == "propagation" && option.value != "private" {
+                let message = format!(
+                    "with a copy or a volume instead of the directory, `{}` would pass on no mounts",
+                    option.value
+                );
+                let remedy = "mount an absolute path";
+                self.refuse(name, "volumes.bind.propagation", &option.location, &message, remedy);
             } else {
                 let message = format!("`{}` has no effect on a copy or a volume", option.value);
                 self.warning(name, "volumes", &option.location, &message, "mount an absolute path");

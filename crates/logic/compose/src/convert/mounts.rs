@@ -10,7 +10,7 @@ use smr_model::{VolumeScope, is_system_path};
 use super::{
     Converter, content, content::Directories, escape_template, fit_object_name,
     mount_options::tmpfs_options, object_name, objects::volume_scope, placement::is_absolute,
-    sanitized_name,
+    sanitized_name, service_object_name,
 };
 use crate::{
     collection::Item as _,
@@ -163,37 +163,27 @@ struct ProjectFile<'a> {
 struct Fields {
     volumes: Vec<(Yaml, Option<SourceLocation>)>,
     resources: Vec<(Yaml, Option<SourceLocation>)>,
+    volumes_from: Vec<(Yaml, Option<SourceLocation>)>,
     tmpfs: Map,
 }
 
-impl Converter<'_> {
+impl<'p> Converter<'p> {
     pub(super) fn mounts(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         let mut fields = Fields::default();
         for mount in service.volumes.iter().flat_map(|it| &it.0) {
             self.mount(name, name, mount, &mut fields);
         }
-        self.volumes_from(name, service, &mut fields);
+        let sources = self.volumes_from(name, service, &mut fields);
         for tmpfs in service.tmpfs.iter().flat_map(|it| &it.0) {
             let (path, options) = tmpfs.split_once(':').unwrap_or((tmpfs, ""));
             fields.tmpfs.put(path, options, &tmpfs.location);
         }
-        for grant in service.configs.iter().flat_map(|it| &it.0) {
-            let source = grant.source.as_ref().map_or("", |it| it.as_str());
-            if let Some(object) = self.config(source) {
-                let target = absolute_target(grant, "/", source);
-                let item = self.grant_mount(name, "configs", grant, object, target, true);
-                fields.resources.push(item);
-            }
-        }
-        for grant in service.secrets.iter().flat_map(|it| &it.0) {
-            let source = grant.source.as_ref().map_or("", |it| it.as_str());
-            if let Some(object) = self.secret(source) {
-                let target = absolute_target(grant, "/run/secrets/", source);
-                let item = self.grant_mount(name, "secrets", grant, object, target, false);
-                fields.resources.push(item);
-            }
-        }
-        for (field, items) in [("volumes", fields.volumes), ("resources", fields.resources)] {
+        self.grants(name, service, &sources, &mut fields);
+        for (field, items) in [
+            ("volumes", fields.volumes),
+            ("volumesFrom", fields.volumes_from),
+            ("resources", fields.resources),
+        ] {
             if let Some((_, location)) = items.first() {
                 let location = location.clone().unwrap_or_else(|| service.location.clone());
                 spec.put(field, items, &location);
@@ -205,14 +195,63 @@ impl Converter<'_> {
         }
     }
 
-    /// Adds the mounts that `volumes_from` brings, also through further services. As in Docker, a service's own
-    /// mount of a path comes first, and then that of its last entry.
-    fn volumes_from(&mut self, name: &str, service: &Service, fields: &mut Fields) {
+    /// Adds the configs and secrets of a service, and those of `sources` that Compose mounts from a file.
+    fn grants(&mut self, name: &str, service: &Service, sources: &[&Service], fields: &mut Fields) {
+        let project = self.project;
+        let mut targets: BTreeSet<String> =
+            service.volumes.iter().flat_map(|it| &it.0).map(|it| it.target().to_owned()).collect();
+
+        for (index, owner) in [service].iter().chain(sources).enumerate() {
+            for (field, grants, declared, base) in [
+                ("configs", &owner.configs, &project.configs, "/"),
+                ("secrets", &owner.secrets, &project.secrets, "/run/secrets/"),
+            ] {
+                for grant in grants.iter().flat_map(|it| &it.0) {
+                    let source = grant.source.as_ref().map_or("", |it| it.as_str());
+                    let target = absolute_target(grant, base, source);
+                    // Compose copies the others into the container, where they can be changed.
+                    let is_mount = declared
+                        .get(source)
+                        .is_some_and(|it| it.content.is_none() && it.environment.is_none());
+
+                    let is_free = targets.insert(target.clone());
+                    let is_inherited = index > 0;
+                    if is_inherited && !(is_mount && is_free && self.charge_grant(grant)) {
+                        continue;
+                    }
+
+                    let is_config = field == "configs";
+                    let object = if is_config { self.config(source) } else { self.secret(source) };
+                    let Some(object) = object else { continue };
+
+                    let is_read_only = is_mount && (is_config || is_copied_secret(grant, &target));
+                    let mut map = self.grant_mount(name, field, grant, object, target, is_config);
+                    if is_read_only {
+                        map = map.with("readOnly", true);
+                    }
+                    fields.resources.push((map.into(), Some(grant.location.clone())));
+                }
+            }
+        }
+    }
+
+    fn charge_grant(&mut self, grant: &Located<Grant>) -> bool {
+        self.report.charge(&grant.location, 2 * (size_of::<Located<Grant>>() + grant.size()))
+    }
+
+    /// Adds the mounts that `volumes_from` brings, also through further services, and returns all of those. As in
+    /// Docker, a service's own mount of a path comes first, and then that of its last entry.
+    fn volumes_from(
+        &mut self,
+        name: &str,
+        service: &Service,
+        fields: &mut Fields,
+    ) -> Vec<&'p Service> {
         let project = self.project;
         let mut targets: BTreeSet<&str> =
             service.volumes.iter().flat_map(|it| &it.0).map(|it| it.target()).collect();
         let mut visited = BTreeSet::new();
-        let mut inherited = Vec::new();
+        let (mut sources, mut inherited) = (Vec::new(), Vec::new());
         let entries = service.volumes_from.iter().flat_map(|it| &it.0);
         let mut pending: Vec<_> = entries.map(|from| (from, false)).collect();
         while let Some((from, is_read_only)) = pending.pop() {
@@ -220,12 +259,14 @@ impl Converter<'_> {
             let Some(source) = project.services.get(other) else {
                 let message = format!("service `{other}` is not defined");
                 let hint = "list the volumes in `volumes` instead";
-                return self.error(name, "volumes_from", &from.location, &message, hint);
+                self.error(name, "volumes_from", &from.location, &message, hint);
+                return sources;
             };
             if !self.report.charge(&from.location, size_of::<Located<Mount>>()) {
-                return;
+                return sources;
             }
             if visited.insert(other) {
+                sources.push(&source.value);
                 let is_read_only = is_read_only || access == "ro";
                 pending.extend(
                     source.volumes_from.iter().flat_map(|it| &it.0).map(|it| (it, is_read_only)),
@@ -235,7 +276,7 @@ impl Converter<'_> {
                         .report
                         .charge(&from.location, 2 * (size_of::<Located<Mount>>() + mount.size()))
                     {
-                        return;
+                        return sources;
                     }
                     let mut copy = from.with(mount.value.clone());
                     copy.value.read_only = Some(from.with(is_read_only || mount.is_read_only()));
@@ -246,17 +287,15 @@ impl Converter<'_> {
         for (owner, mount) in inherited.iter().rev() {
             self.mount(name, owner, mount, fields);
         }
-        if let Some(from) = service.volumes_from.as_ref().filter(|it| !it.0.is_empty()) {
-            let message =
-                "does not share secrets, configs, or a volume that only an image declares";
-            self.warning(
-                name,
-                "volumes_from",
-                &from.location,
-                message,
-                "list those in both services",
-            );
+
+        // Only the node knows which volumes an image declares.
+        for from in service.volumes_from.iter().flat_map(|it| &it.0) {
+            let (other, access) = from.split_once(':').unwrap_or((from, ""));
+            let map = Map::default().with("name", service_object_name(&self.group, other));
+            let map = if access == "ro" { map.with("readOnly", true) } else { map };
+            fields.volumes_from.push((map.into(), Some(from.location.clone())));
         }
+        sources
     }
 
     /// Adds a mount that the service `owner` declares.
@@ -410,14 +449,17 @@ impl Converter<'_> {
         } else if executable {
             map = map.with("permissions", Map::default().with("permissions", mode(0o755)));
         }
-        if self.convert_options.local {
+        let local = self.convert_options.local;
+        if local {
             map = map.with("hostPath", escape_template(&path.display().to_string()));
-            if mount.is_read_only() {
-                map = map.with("readOnly", true);
-            }
-            if let Some(label) = mount.bind.as_ref().and_then(|it| it.selinux.as_ref()) {
-                map = map.with("selinux", label.as_str());
-            }
+        }
+        if mount.is_read_only() {
+            map = map.with("readOnly", true);
+        }
+        if let Some(label) =
+            mount.bind.as_ref().and_then(|it| it.selinux.as_ref()).filter(|_| local)
+        {
+            map = map.with("selinux", label.as_str());
         }
         map
     }
@@ -478,7 +520,7 @@ impl Converter<'_> {
         (resource, key): (String, String),
         target: String,
         raw: bool,
-    ) -> (Yaml, Option<SourceLocation>) {
+    ) -> Map {
         let mut map = self.resource(&resource, &key, &target, raw);
         let mut permissions = Map::default();
         for (owner, id) in [("owner", &grant.uid), ("group", &grant.gid)] {
@@ -503,8 +545,17 @@ impl Converter<'_> {
         if !permissions.is_empty() {
             map = map.with("permissions", permissions);
         }
-        (map.into(), Some(grant.location.clone()))
+        map
     }
+}
+
+/// Returns whether a node copies a secret, because it looks like a private file of `volumes`. The
+/// others are read-only files in memory.
+fn is_copied_secret(grant: &Grant, target: &str) -> bool {
+    !target.starts_with("/run/secrets/")
+        && grant.uid.is_some()
+        && grant.gid.is_some()
+        && grant.mode.is_some()
 }
 
 /// Returns the target path of a config or secret. Relative paths are resolved against `base`.

@@ -41,8 +41,7 @@ impl Converter<'_> {
             let mut items = Vec::new();
             for (key, attachment) in &networks.entries {
                 let declared = self.project.networks.get(key);
-                let is_external =
-                    declared.is_some_and(|it| it.external.as_ref().is_some_and(|it| it.is));
+                let is_external = self.is_external_network(key);
                 let mut map = Map::default();
                 if !is_external {
                     map = map.with("group", self.group.as_str());
@@ -60,23 +59,6 @@ impl Converter<'_> {
                     map = map.with("aliases", domains.as_slice());
                 }
                 items.push((Yaml::Map(map), Some(attachment.location.clone())));
-                let fixed = [
-                    ("ipv4_address", attachment.ipv4_address.as_ref().map(|it| &it.location)),
-                    ("ipv6_address", attachment.ipv6_address.as_ref().map(|it| &it.location)),
-                    ("link_local_ips", attachment.link_local_ips.as_ref().map(|it| &it.location)),
-                    ("mac_address", attachment.mac_address.as_ref().map(|it| &it.location)),
-                    ("interface_name", attachment.interface_name.as_ref().map(|it| &it.location)),
-                    ("priority", attachment.priority.as_ref().map(|it| &it.location)),
-                    ("gw_priority", attachment.gw_priority.as_ref().map(|it| &it.location)),
-                    ("driver_opts", attachment.driver_opts.as_ref().map(|it| &it.location)),
-                ];
-                for (field, location) in fixed {
-                    if let Some(location) = location.cloned() {
-                        let message = "has no effect: the cluster assigns addresses";
-                        let field = format!("networks.{key}.{field}");
-                        self.warning(name, &field, &location, message, "use the service name");
-                    }
-                }
             }
             spec.put("networks", items, &networks.location);
         }

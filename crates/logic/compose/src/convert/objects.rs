@@ -1,11 +1,16 @@
 //! Networks and volumes.
 
-use super::{Converter, Object, escape_template, fit_object_name, sanitized_name};
+use smr_model::spec::{ENCRYPTED_OPTION, HOST_BINDING_OPTION, MTU_OPTION, network_restriction};
+
+use super::{
+    Converter, Object, escape_template, fit_object_name, sanitized_name,
+    unsupported::{Refusal, is_ignored},
+};
 use crate::{
     collection::Labels,
     document::{Map, Yaml},
     location::Located,
-    model::Volume,
+    model::{Network, Volume},
 };
 
 impl Converter<'_> {
@@ -27,14 +32,7 @@ impl Converter<'_> {
                 continue;
             }
             let mut spec = Map::default();
-            let driver = network.driver.as_ref().map_or("", |it| it.as_str());
-            if !matches!(driver, "" | "bridge" | "overlay" | "default") {
-                let at = &network.driver.as_ref().map_or(&network.location, |it| &it.location);
-                let message = format!("driver `{driver}` is limited to a single node");
-                let hint = "the services use a cluster network instead; to use an existing Docker network, set \
-                    `external: true`";
-                self.report.warning(at, &path, &message, hint);
-            }
+            self.check_network_driver(&path, network);
             spec.put("driver", "overlay", &network.location);
             if let Some(internal) = network.internal.as_ref().filter(|it| it.value) {
                 spec.put("internal", true, &internal.location);
@@ -55,23 +53,7 @@ impl Converter<'_> {
                     "",
                 );
             }
-            if let Some(options) = &network.driver_opts {
-                let mtu = "com.docker.network.driver.mtu";
-                let driver_options: Vec<_> = options.0.with_values().collect();
-                if let Some((_, mtu_value)) = driver_options.iter().find(|(key, _)| *key == mtu) {
-                    let value = Map::default().with(mtu, mtu_value.value);
-                    spec.put("options", value, &mtu_value.location);
-                }
-                if let Some((key, value)) = driver_options.iter().find(|(key, _)| *key != mtu) {
-                    let message = format!("`{key}` has no effect on a cluster network");
-                    self.report.warning(
-                        &value.location,
-                        &format!("{path}.driver_opts"),
-                        &message,
-                        "",
-                    );
-                }
-            }
+            self.network_driver_options(&path, network, &mut spec);
             let name = self.network_name(key);
             let implied = format!("{}_{key}", self.project.name);
             if let Some(written) =
@@ -91,12 +73,65 @@ impl Converter<'_> {
         objects
     }
 
+    /// Another driver connects containers to something else than each other, such as a LAN.
+    fn check_network_driver(&mut self, owner: &str, network: &Network) {
+        let is_replaceable = |driver: &str| matches!(driver, "" | "bridge" | "overlay" | "default");
+        let Some(driver) = network.driver.as_ref().filter(|it| !is_replaceable(it)) else { return };
+
+        let message = format!(
+            "the services would get a cluster network instead of one with the driver `{}`",
+            driver.value
+        );
+        let remedy = "create it with `docker network create` on the node's own engine, and set `external: true`";
+        let refusal = Refusal { owner, path: "driver", name: "driver", at: &driver.location };
+        refusal.report(self.report, network.x_smr.as_ref(), &message, remedy);
+    }
+
+    fn network_driver_options(&mut self, owner: &str, network: &Network, spec: &mut Map) {
+        let Some(written) = &network.driver_opts else { return };
+        let settings = network.x_smr.as_ref();
+
+        let mut options = Map::default();
+        for (name, value) in written.0.with_values().filter(|it| !is_ignored(settings, it.0)) {
+            let at = &value.location;
+            match (name, network_restriction(name, value.value)) {
+                (MTU_OPTION, _) => options.put(name, value.value, at),
+                // Docker does not look at the value. The node knows whether the overlay encrypts.
+                (ENCRYPTED_OPTION, _) if value.value != "false" => options.put(name, "true", at),
+                // The ports get this address.
+                (HOST_BINDING_OPTION, _) => {}
+                (_, Some(effect)) => {
+                    let message = format!("`{name}` {effect}, which a cluster network does not");
+                    let remedy = "use `internal: true` or separate networks, or an `external` network of the node's own engine";
+                    let refusal = Refusal { owner, path: "driver_opts", name, at };
+                    refusal.report(self.report, settings, &message, remedy);
+                }
+                (_, None) => {
+                    let message = format!("`{name}` has no effect on a cluster network");
+                    self.report.warning(at, &format!("{owner}.driver_opts"), &message, "");
+                }
+            }
+        }
+
+        if !options.is_empty() {
+            spec.put("options", options, &written.location);
+        }
+    }
+
+    pub(super) fn is_external_network(&self, key: &str) -> bool {
+        let network = self.project.networks.get(key);
+        network.is_some_and(|it| it.external.as_ref().is_some_and(|it| it.is))
+    }
+
     /// Returns the name of a network, used both for the object and on the engine.
     pub(super) fn network_name(&self, key: &str) -> String {
         let network = self.project.networks.get(key);
         let name = network.and_then(|it| it.name.as_ref()).map_or(key, |it| it.as_str());
-        let is_external = network.is_some_and(|it| it.external.as_ref().is_some_and(|it| it.is));
-        if is_external { name.to_owned() } else { fit_object_name(sanitized_name(name)) }
+        if self.is_external_network(key) {
+            name.to_owned()
+        } else {
+            fit_object_name(sanitized_name(name))
+        }
     }
 
     /// Returns whether a volume's name is a template for every service that mounts it. Otherwise it

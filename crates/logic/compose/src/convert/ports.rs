@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use smr_model::MAX_INGRESS_PORTS;
+use smr_model::{MAX_INGRESS_PORTS, spec::HOST_BINDING_OPTION};
 
-use super::Converter;
+use super::{Converter, checks::explicit_replicas, unsupported::is_ignored};
 use crate::{
     document::{Map, Yaml},
     location::{Located, SourceLocation},
-    port::Port,
+    port::{Port, parse_range},
     service::Service,
 };
 
-impl Converter<'_> {
+impl<'p> Converter<'p> {
     /// Converts `ports` and `expose`. `more` are the ports from `x-ports`.
     pub(super) fn ports(
         &mut self,
@@ -22,7 +22,8 @@ impl Converter<'_> {
         spec: &mut Map,
     ) {
         let mut items: Vec<(Yaml, Option<SourceLocation>)> = Vec::new();
-        let ports = service.ports.iter().flat_map(|it| &it.0).chain(more).collect::<Vec<_>>();
+        let ports = self.effective_ports(service, more);
+        let ports: Vec<_> = ports.iter().collect();
         let is_ingress = |port: &&&Located<Port>| port.written_mode() == "ingress";
         let ingress_count = ports.iter().filter(is_ingress).count();
         let mut rest = ports.as_slice();
@@ -43,12 +44,9 @@ impl Converter<'_> {
                 container = format!("{container}/{}", first.transport());
             }
             let mut map = Map::default().with("container", container);
-            let (host, is_host_range) = match first.host().split_once('-') {
-                Some((host, _)) => (host, true),
-                None => (first.host(), false),
-            };
-            if let Ok(host) = host.parse::<i64>() {
-                let host = range(host);
+            let host = first.host();
+            if !host.is_empty() {
+                let host = host.parse().map_or_else(|_| host.to_owned(), range);
                 let address = first.address();
                 map = map.with(
                     "host",
@@ -62,16 +60,7 @@ impl Converter<'_> {
                     map = map.with("mode", mode);
                 }
             }
-            if is_host_range {
-                let message = format!("only the first port of `{}` is used", first.host());
-                self.warning(
-                    name,
-                    "ports",
-                    &first.location,
-                    &message,
-                    "specify a single host port",
-                );
-            } else if host.is_empty() {
+            if host.is_empty() {
                 let port = first.container();
                 let message = format!("port {port} is not published on the host");
                 let hint = format!("use `{port}:{port}` to reach it from outside the cluster");
@@ -95,6 +84,61 @@ impl Converter<'_> {
         }
     }
 
+    /// Returns the ports with the address that their network gives them, and with the host ports
+    /// that the replicas use of a range.
+    fn effective_ports(
+        &mut self,
+        service: &Located<Service>,
+        more: &[Located<Port>],
+    ) -> Vec<Located<Port>> {
+        let default_address = self.default_host_address(service);
+        let replicas = explicit_replicas(service).map_or(1, |it| it.0.max(1)) as usize;
+        // Replicas that share a volume run on one node, whose engine gives each its own port.
+        let mut mounts = service.volumes.iter().flat_map(|it| &it.0);
+        let is_on_one_node = mounts.any(|mount| mount.kind() != "tmpfs" && !mount.is_read_only());
+
+        let mut ports = Vec::new();
+        for written in service.ports.iter().flat_map(|it| &it.0).chain(more) {
+            let mut port = written.clone();
+            if port.address().is_empty() {
+                port.value.host_ip = default_address.map(|it| written.with(it.to_owned()));
+            }
+
+            let range = parse_range(port.host()).ok().filter(|(first, last)| first < last);
+            let is_left_to_engine = replicas > 1
+                && (is_on_one_node
+                    || port.written_mode() == "host"
+                    || ingress_obstacle(service, &port, replicas).is_some());
+            let Some((first, last)) = range.filter(|_| !is_left_to_engine) else {
+                ports.push(port);
+                continue;
+            };
+
+            for host in (first..=last).take(replicas) {
+                if !self.report.charge(&written.location, size_of::<Located<Port>>()) {
+                    return ports;
+                }
+                port.value.published = Some(written.with(host.to_string()));
+                ports.push(port.clone());
+            }
+        }
+        ports
+    }
+
+    /// Returns the address that one of the service's networks sets for ports without one. Docker
+    /// takes that of the network with the default route; a loopback address is the safe choice.
+    fn default_host_address(&self, service: &Service) -> Option<&'p str> {
+        let keys = service.networks.iter().flat_map(|it| it.names());
+        let networks = keys.filter_map(|key| self.project.networks.get(key));
+        let networks = networks.filter(|it| !is_ignored(it.x_smr.as_ref(), HOST_BINDING_OPTION));
+
+        let options = networks.flat_map(|it| &it.driver_opts).flat_map(|it| it.0.with_values());
+        let addresses = options.filter(|it| it.0 == HOST_BINDING_OPTION).map(|it| it.1.value);
+        addresses
+            .filter(|it| !matches!(*it, "" | "0.0.0.0"))
+            .min_by_key(|it| !it.starts_with("127."))
+    }
+
     /// Returns the mode of a port that has a host port. `docker compose config` writes
     /// `mode: ingress` on every port, so an unsupported `ingress` falls back to `host` instead of
     /// failing.
@@ -105,7 +149,9 @@ impl Converter<'_> {
         port: &Located<Port>,
         ingress_count: usize,
     ) -> Option<&'static str> {
-        match (port.written_mode(), ingress_obstacle(service, port, ingress_count)) {
+        let of_range =
+            port.host().contains('-').then_some("each replica gets one port of the range");
+        match (port.written_mode(), of_range.or(ingress_obstacle(service, port, ingress_count))) {
             // Let the node decide: it knows the cluster's state and whether the object exists.
             ("", None) => Some("auto"),
             ("", Some(_)) => None,

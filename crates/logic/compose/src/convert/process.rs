@@ -91,71 +91,6 @@ impl Converter<'_> {
         spec.put("pullPolicy", word, &policy.location);
     }
 
-    pub(super) fn limits(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
-        let resources = service.deploy.as_ref().and_then(|it| it.resources.as_ref());
-        let limits = resources.and_then(|it| it.limits.as_ref());
-        let reserved = resources.and_then(|it| it.reservations.as_ref());
-        let cpus = limits.and_then(|it| it.cpus.as_ref()).or(service.cpus.as_ref());
-        // Zero means no limit.
-        match (cpus.filter(|cpus| cpus.0 != 0.0), &service.cpu_quota) {
-            (Some(cpus), _) => spec.put("cpus", Yaml::Literal(cpus.0.to_string()), &cpus.location),
-            (None, Some(quota)) if quota.0 > 0 => {
-                let period = service.cpu_period.as_ref().map_or(100_000, |it| it.0).max(1);
-                let cpus = quota.0 as f64 / period as f64;
-                spec.put("cpus", Yaml::Literal(cpus.to_string()), &quota.location);
-            }
-            _ => {}
-        }
-        let memory = limits.and_then(|it| it.memory.as_ref()).or(service.mem_limit.as_ref());
-        put_size(spec, "memory", memory);
-        if let Some(cpus) = reserved.and_then(|it| it.cpus.as_ref()) {
-            spec.put("cpuReservation", Yaml::Literal(cpus.0.to_string()), &cpus.location);
-        }
-        let kept = reserved.and_then(|it| it.memory.as_ref()).or(service.mem_reservation.as_ref());
-        put_size(spec, "memoryReservation", kept);
-        put_size(spec, "memorySwap", service.memswap_limit.as_ref());
-        if let Some(swap) = service.memswap_limit.as_ref().filter(|it| it.0 < 0)
-            && memory.is_some()
-        {
-            let message =
-                "unlimited swap is not supported: swap is limited to the size of the memory limit";
-            self.warning(name, "memswap_limit", &swap.location, message, "specify a size");
-        }
-        let pids = limits.and_then(|it| it.pids.as_ref()).or(service.pids_limit.as_ref());
-        if let Some(pids) = pids.filter(|it| it.0 > 0) {
-            spec.put("pidsLimit", pids.0, &pids.location);
-        }
-        let devices = service.gpus.as_ref().or(reserved.and_then(|it| it.devices.as_ref()));
-        for request in devices.iter().flat_map(|it| &it.0) {
-            let capabilities = request.capabilities.iter().flat_map(|it| &it.0);
-            let is_gpu = service.gpus.is_some() || capabilities.clone().any(|it| it.value == "gpu");
-            let ids = request.device_ids.iter().flat_map(|it| &it.0);
-            let ids = ids.map(|it| it.value.clone()).collect::<Vec<_>>().join(",");
-            let count = request.count.as_ref().map_or(-1, |it| it.0);
-            if !is_gpu {
-                let message = "only devices with the capability `gpu` can be reserved";
-                self.warning(
-                    name,
-                    "deploy",
-                    &request.location,
-                    message,
-                    "list other devices in `devices`",
-                );
-            } else if !ids.is_empty() {
-                spec.put("gpus", ids, &request.location);
-            } else if count < 0 {
-                spec.put("gpus", "all", &request.location);
-            } else {
-                spec.put("gpus", count.to_string(), &request.location);
-            }
-            if devices.is_some_and(|it| it.0.len() > 1) {
-                let message = "only the first device request is used";
-                self.warning(name, "gpus", &request.location, message, "");
-                break;
-            }
-        }
-    }
-
     pub(super) fn options(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
         put_plain_options(spec, service);
         put_list(spec, "capabilities", service.cap_add.as_ref());
@@ -246,16 +181,14 @@ impl Converter<'_> {
             spec.put("devices", items, &devices.location);
         }
         if let Some(hosts) = &service.extra_hosts {
-            let mut map = Map::default();
-            let mut seen = std::collections::BTreeSet::new();
+            let mut addresses = indexmap::IndexMap::<&str, (Vec<&str>, _)>::new();
             for host in &hosts.0 {
-                if seen.insert(host.0.as_str()) {
-                    map.put(&host.0, host.1.as_str(), &host.location);
-                } else {
-                    let message =
-                        format!("`{}` can have only one address; the first one is used", host.0);
-                    self.warning(name, "extra_hosts", &host.location, &message, "");
-                }
+                addresses.entry(&host.0).or_insert((Vec::new(), &host.location)).0.push(&host.1);
+            }
+
+            let mut map = Map::default();
+            for (host, (addresses, location)) in addresses {
+                map.put(host, addresses.join(","), location);
             }
             spec.put("extraHosts", map, &hosts.location);
         }
@@ -280,6 +213,35 @@ impl Converter<'_> {
             }
             spec.put("logging", map, &logging.location);
         }
+    }
+}
+
+pub(super) fn limits(service: &Located<Service>, spec: &mut Map) {
+    let resources = service.deploy.as_ref().and_then(|it| it.resources.as_ref());
+    let limits = resources.and_then(|it| it.limits.as_ref());
+    let reserved = resources.and_then(|it| it.reservations.as_ref());
+    let cpus = limits.and_then(|it| it.cpus.as_ref()).or(service.cpus.as_ref());
+    // Zero means no limit.
+    match (cpus.filter(|cpus| cpus.0 != 0.0), &service.cpu_quota) {
+        (Some(cpus), _) => spec.put("cpus", Yaml::Literal(cpus.0.to_string()), &cpus.location),
+        (None, Some(quota)) if quota.0 > 0 => {
+            let period = service.cpu_period.as_ref().map_or(100_000, |it| it.0).max(1);
+            let cpus = quota.0 as f64 / period as f64;
+            spec.put("cpus", Yaml::Literal(cpus.to_string()), &quota.location);
+        }
+        _ => {}
+    }
+    let memory = limits.and_then(|it| it.memory.as_ref()).or(service.mem_limit.as_ref());
+    put_size(spec, "memory", memory);
+    if let Some(cpus) = reserved.and_then(|it| it.cpus.as_ref()) {
+        spec.put("cpuReservation", Yaml::Literal(cpus.0.to_string()), &cpus.location);
+    }
+    let kept = reserved.and_then(|it| it.memory.as_ref()).or(service.mem_reservation.as_ref());
+    put_size(spec, "memoryReservation", kept);
+    put_size(spec, "memorySwap", service.memswap_limit.as_ref());
+    let pids = limits.and_then(|it| it.pids.as_ref()).or(service.pids_limit.as_ref());
+    if let Some(pids) = pids.filter(|it| it.0 > 0) {
+        spec.put("pidsLimit", pids.0, &pids.location);
     }
 }
 

@@ -63,8 +63,8 @@ impl Converter<'_> {
         let entries = field.0.as_array().map_or(std::slice::from_ref(&field.0), Vec::as_slice);
         for (index, entry) in entries.iter().enumerate() {
             if index.max(found.ports.len()) >= MAX_UNCLOUD_PORTS {
-                let message = "only the first 256 ports are used";
-                self.warning(name, "x-ports", &field.location, message, "use `ports`");
+                let message = "has more than 256 ports";
+                self.error(name, "x-ports", &field.location, message, "use `ports`");
                 break;
             }
             let text = entry.as_str().map_or_else(|| entry.to_string(), str::to_owned);
@@ -96,7 +96,7 @@ impl Converter<'_> {
         items.extend(more.iter().map(|it| item(&shortest_form(it), &it.location)));
         let labelled = self.routes_of_label(name, service);
         items.extend(labelled.iter().map(|it| item(&shortest_form(it), &it.location)));
-        if service.x_smr.is_some() {
+        if service.asks_for_proxy_routes() {
             let requested = self.requested_proxy_routes(name, service);
             items.extend(requested.iter().map(|it| item(&shortest_form(it), &it.location)));
         } else if service.x_routes.is_none() && more.is_empty() && labelled.is_empty() {

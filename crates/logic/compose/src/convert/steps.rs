@@ -2,6 +2,9 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
+use smr_model::VolumeScope;
+
+use super::{objects::volume_scope, unsupported::Refusal};
 use crate::{
     budget::MAX_SERVICES,
     deploy::{Deploy, UpdateRules},
@@ -26,7 +29,7 @@ pub(super) fn expand<'p>(
 ) -> (Cow<'p, Project>, BTreeMap<String, &'p str>) {
     let (mut expanded, mut owners) = (Cow::Borrowed(project), BTreeMap::new());
     for (name, service) in &project.services.entries {
-        warn_of_unprepared_volumes(name, service, report);
+        refuse_unprepared_volumes(project, name, service, report);
         for (index, step) in service.pre_start.iter().flat_map(|it| &it.0).enumerate() {
             let job_name = format!("{name}-pre-{}", index + 1);
             if let Some((message, hint)) = problem(&expanded, step, index, &job_name) {
@@ -64,28 +67,38 @@ pub(super) fn expand<'p>(
 }
 
 /// A step runs once, in a container of its own, so it cannot prepare every volume of its service.
-fn warn_of_unprepared_volumes(name: &str, service: &Service, report: &mut Report) {
+fn refuse_unprepared_volumes(
+    project: &Project,
+    name: &str,
+    service: &Service,
+    report: &mut Report,
+) {
     let Some(steps) = service.pre_start.as_ref().filter(|it| !it.0.is_empty()) else { return };
-    let path = format!("services.{name}.pre_start");
     let mode = service.deploy.as_ref().and_then(|it| it.mode.as_ref());
     let is_global = mode.is_some_and(|mode| mode.value == "global");
+    let is_local =
+        |key| project.volumes.get(key).is_none_or(|it| volume_scope(it) == VolumeScope::Local);
 
-    for mount in service.volumes.iter().flat_map(|it| &it.0).filter(|it| it.kind() == "volume") {
-        match mount.volume_name() {
-            Some(volume) if is_global => report.warning(
-                &steps.location,
-                &path,
-                &format!("a step runs on one node, but each node has its own volume `{volume}`"),
+    let mounts = service.volumes.iter().flat_map(|it| &it.0);
+    for mount in mounts.filter(|it| it.kind() == "volume" && !it.is_read_only()) {
+        let target = mount.target();
+        let (message, remedy) = match mount.volume_name() {
+            Some(volume) if is_global && is_local(volume) => (
+                format!("a step runs on one node, but each node has its own volume `{volume}`"),
                 "prepare the volume at the start of the service's command",
             ),
-            Some(_) => {}
-            None => report.note(
-                &steps.location,
-                &path,
-                "a step does not see the service's anonymous volumes",
-                "name the volume if a step has to prepare it",
+            Some(_) => continue,
+            None => (
+                format!(
+                    "what a step writes to `{target}` would not reach the service's anonymous volume"
+                ),
+                "name the volume",
             ),
-        }
+        };
+
+        let (owner, at) = (&format!("services.{name}"), &steps.location);
+        let refusal = Refusal { owner, path: "pre_start", name: "unprepared_volumes", at };
+        refusal.report(report, service.x_smr.as_ref(), &message, remedy);
     }
 }
 
@@ -157,9 +170,12 @@ fn job(project: &Project, name: &str, service: &Service, step: &Located<Step>) -
         container_name: None,
         expose: None,
         hostname: None,
+        mac_address: None,
         mem_reservation: None,
         ports: None,
+        post_start: None,
         pre_start: None,
+        pre_stop: None,
         scale: None,
         x_backup: None,
         x_jobs: None,

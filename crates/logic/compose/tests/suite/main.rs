@@ -4,6 +4,7 @@
 
 mod builds;
 mod deployed;
+mod fields;
 mod limits;
 mod mistakes;
 mod projects;

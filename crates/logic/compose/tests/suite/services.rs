@@ -8,7 +8,7 @@ use smr_model::{
 };
 
 /// Returns the `spec` of each `containers` object by name. All definitions must be valid.
-fn specs(text: &str) -> Value {
+pub(crate) fn specs(text: &str) -> Value {
     let files = [("compose.yaml", text), ("web.env", "URL=postgres://${DB_HOST}/app\n")];
     let files = MemoryFiles(files.map(|(name, text)| (name.into(), text.into())).into());
     let options = Options { directory_name: "shop".to_owned(), ..Options::default() };
@@ -28,7 +28,7 @@ fn specs(text: &str) -> Value {
 }
 
 /// Returns the `spec` of one service with these fields.
-fn web(fields: &str) -> Value {
+pub(crate) fn web(fields: &str) -> Value {
     specs(&format!("services: {{web: {{image: web, {fields}}}}}\nvolumes: {{data: }}"))["web"]
         .take()
 }
@@ -320,6 +320,8 @@ fn a_step_has_the_surroundings_of_its_service_and_none_of_its_duties() {
     depends_on: [db]
     volumes: ['data:/data', /cache]
     deploy: {replicas: 3}
+    post_start: [{command: warm}]
+    x-smr: {ignore: [unprepared_volumes]}
     pre_start: [{command: migrate, environment: {B: c}}, {image: 'seed:1', user: root}]
 volumes: {data: }",
     );
@@ -329,7 +331,9 @@ volumes: {data: }",
         json!(["shop-web", ["A=a", "B=c"], "never"])
     );
     assert_eq!(json!([second["image"], second["user"]]), json!(["seed", "root"]));
-    for field in ["entrypoint", "aliases", "ports", "routes", "jobs", "labels", "readiness"] {
+    for field in
+        ["entrypoint", "aliases", "ports", "routes", "jobs", "labels", "readiness", "postStart"]
+    {
         assert!(first[field].is_null() && !all["web"][field].is_null(), "{field}");
     }
     let names = |list: &Value| {
