@@ -48,8 +48,8 @@ fn newer_options_are_honoured_or_reported_whatever_the_engine() {
         ("create --network name=n,gw-priority=1 busybox", true, "GwPriority has no effect"),
         (
             "create -e constraint:node==n1 --network name=n,driver-opt=com.docker.network.endpoint.ifname=lan0 busybox",
-            true,
-            "ifname has no effect with docker 20",
+            false,
+            "ifname needs Docker 28, but node `n1` has docker 20",
         ),
         ("run --rm -e constraint:node==n1 modern true", true, ""),
         ("run --rm -e constraint:node==n2 classic true", true, ""),

@@ -93,15 +93,16 @@ impl Call {
             let mut warnings =
                 self.store(&request, &image_volumes(&image.config), &id, name, client_node).await?;
             warnings.extend(self.api.wait_until_created(&id).await?);
+            let options = &request.spec.engine.network_options;
+            if !options.is_empty() {
+                self.check_network_options(&self.api.find_container(&id).await?, options.values())?;
+            }
             warnings.extend(self.host_path_warning(&request, &id, client_node)?);
             warnings.extend(self.random_port_warning(&request, &id)?);
             Ok::<_, Failure>(warnings)
         };
         match created.await {
             Ok(warnings) => {
-                if !request.spec.engine.network_options.is_empty() {
-                    request.warnings.extend(self.network_options_warning(&id).await);
-                }
                 self.report_ignored(&container_key(&id), &request.warnings).await;
                 Ok((id, [request.warnings, warnings].concat()))
             }

@@ -17,15 +17,18 @@ use crate::{
 const MAX_EVENTS: usize = 32;
 
 /// Reads a request of a type in [`REQUESTS`]. Returns it with its keys in canonical case, and
-/// warnings about the fields that will not be read.
+/// warnings about the fields that will not be read. A field of the wrong type is refused, as in
+/// Docker, or `"Internal": "true"` would give an open network.
 pub(crate) async fn read_request(
     body: RelayBody,
     kind: &str,
 ) -> Result<(Value, Vec<String>), Failure> {
-    let Request { body, mut ignored, mistyped } =
+    let Request { body, ignored, mistyped } =
         REQUESTS.read(&read_json(body).await?, kind, "the request");
-    ignored.extend(mistyped.into_iter().map(|problem| format!("{problem}, or it has no effect")));
-    Ok((body, ignored))
+    match mistyped.first() {
+        Some(problem) => Err(Failure::invalid(format!("invalid JSON: {problem}"))),
+        None => Ok((body, ignored)),
+    }
 }
 
 /// Returns the subject of events about the swarm's settings.

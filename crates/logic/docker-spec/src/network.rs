@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use smr_model::{
     Definition, Spec, docker_names,
-    spec::{MTU_OPTION, NetworkSpec, OVERLAY},
+    spec::{ENCRYPTED_OPTION, MTU_OPTION, NetworkSpec, OVERLAY, network_restriction},
 };
 
 use crate::{
@@ -84,23 +84,18 @@ pub fn to_definition(
             "--config-only and --config-from are not supported, and --ingress only in a swarm; create an ordinary network".to_owned(),
         ));
     }
-    let mut warnings = Vec::new();
-    if !matches!(driver, "" | BRIDGE | OVERLAY) {
-        warnings.push(format!(
-            "driver `{}` has no effect: to use it, define a `network` object with `smrctl apply`",
+    if !matches!(driver, "" | "default" | BRIDGE | OVERLAY) {
+        return Err(InvalidRequest(format!(
+            "a network that spans nodes cannot have the driver `{}`; define a `network` object with `smrctl apply`, or \
+             use the node's own engine",
             excerpt(driver)
-        ));
+        )));
     }
-    warnings.extend(address_warnings(request));
+    let mut warnings = address_warnings(request);
     if has_overlay && request["Scope"] == "local" {
         warnings.push("--scope local has no effect: the network spans all nodes".to_owned());
     }
-    let (options, ignored): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        string_map(&request["Options"]).into_iter().partition(|(option, _)| option == MTU_OPTION);
-    warnings.extend(ignored.keys().take(MAX_WARNINGS).map(|option| match option.as_str() {
-        "encrypted" => "`encrypted` has no effect on one network: the overlay backend `wireguard` encrypts them all".to_owned(),
-        option => format!("the option `{}` has no effect: the only option is `{MTU_OPTION}`", excerpt(option)),
-    }));
+    let options = driver_options(request, has_overlay, &mut warnings)?;
     let spec = NetworkSpec {
         driver: if has_overlay { OVERLAY } else { BRIDGE }.to_owned(),
         options,
@@ -109,6 +104,38 @@ pub fn to_definition(
     };
     let key = docker_names::network_key(name);
     Ok((resource::definition(key, Spec::Network(spec), id, request)?, warnings))
+}
+
+/// Returns the options that have an effect. One that would restrict traffic is refused.
+fn driver_options(
+    request: &Value,
+    has_overlay: bool,
+    warnings: &mut Vec<String>,
+) -> Result<BTreeMap<String, String>, InvalidRequest> {
+    let mut options = BTreeMap::new();
+    for (option, value) in string_map(&request["Options"]) {
+        if let Some(effect) = network_restriction(&option, &value) {
+            return Err(InvalidRequest(format!(
+                "the option `{option}` {effect}, which a cluster network does not; omit it, and use --internal, \
+                 separate networks, or an address in --publish"
+            )));
+        }
+
+        match option.as_str() {
+            MTU_OPTION => drop(options.insert(option, value)),
+            // The node knows whether the overlay encrypts. Without one, no packet leaves its host.
+            ENCRYPTED_OPTION if has_overlay && value != "false" => {
+                options.insert(option, "true".to_owned());
+            }
+            ENCRYPTED_OPTION => {}
+            _ if warnings.len() >= 2 * MAX_WARNINGS => {}
+            _ => warnings.push(format!(
+                "the option `{}` has no effect: the only options are `{ENCRYPTED_OPTION}` and `{MTU_OPTION}`",
+                excerpt(&option)
+            )),
+        }
+    }
+    Ok(options)
 }
 
 /// Returns a warning for each setting of a new network's addresses, which the cluster assigns.
@@ -259,6 +286,9 @@ mod tests {
             json!({}),
             json!({"Name": "a", "Driver": "host"}),
             json!({"Name": "a", "Ingress": true}),
+            json!({"Name": "a", "Driver": "macvlan"}),
+            json!({"Name": "a", "Options": {"com.docker.network.bridge.enable_icc": "false"}}),
+            json!({"Name": "a", "Options": {smr_model::spec::HOST_BINDING_OPTION: "127.0.0.1"}}),
         ] {
             assert!(to_definition(&request, "id", true).is_err(), "{request}");
         }

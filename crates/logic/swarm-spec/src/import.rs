@@ -20,6 +20,7 @@ use smr_model::{
     docker_names::{GROUP, network_key, swarm_id},
     is_anonymous_volume,
     spec::NetworkRef,
+    spec::{ENCRYPTED_OPTION, MTU_OPTION},
     to_yaml,
 };
 
@@ -201,17 +202,10 @@ impl Imported {
             fields.map(|key| (key.to_owned(), network[key].clone())).into_iter().collect(),
         );
         let mut options = string_map(&network["Options"]);
-        let is_encrypted = options.contains_key("encrypted");
-        options.retain(|key, _| key == smr_model::spec::MTU_OPTION);
+        options.retain(|key, _| matches!(key.as_str(), MTU_OPTION | ENCRYPTED_OPTION));
         request["Options"] = options.into_iter().collect();
-        let (definition, mut notes) =
+        let (definition, notes) =
             network::to_definition(&request, &docker_id(text(&network["Id"])), true)?;
-        if is_encrypted {
-            notes.push(
-                "encryption is a setting of the whole cluster: see `[overlay]` in smr.toml"
-                    .to_owned(),
-            );
-        }
         self.append("networks.yaml", &definition);
         Ok(notes)
     }

@@ -37,12 +37,6 @@ impl Call {
                 optional(self.api.find_network(&requested.name).await)?.ok_or_else(missing)?;
             request.join(&requested, network.reference)?;
         }
-        if !request.spec.engine.network_options.is_empty()
-            && let Some(warning) = self.network_options_obstacle()?
-        {
-            request.spec.engine.network_options.clear();
-            request.warnings.push(warning);
-        }
         for reference in request.references.clone() {
             let found = optional(self.api.find_container(&reference.target).await)?;
             // The variables of other containers may be templates that only their own object can render.

@@ -6,10 +6,7 @@ use serde_json::Value;
 use smr_control::RelayBody;
 use smr_docker_spec::{create::Endpoint, request::excerpt};
 use smr_keyspace::NODES;
-use smr_model::{
-    Feature,
-    spec::{ContainersSpec, NetworkRef},
-};
+use smr_model::spec::{ContainersSpec, NetworkRef};
 
 use super::Network;
 use crate::{
@@ -42,12 +39,7 @@ pub(super) async fn connect(call: Call, body: RelayBody) -> Reply {
         let links = call.resolve_links(&container, links, &mut warnings).await?;
         options.insert("Links".to_owned(), links.into());
     }
-    if !options.is_empty()
-        && let Some(warning) = call.network_options_obstacle()?
-    {
-        options.clear();
-        warnings.push(warning);
-    }
+    call.check_network_options(&container, [&options.clone().into()])?;
     let reference = NetworkRef { aliases, ..network.reference.clone() };
     call.change_definition(&container, |spec| {
         check_changeable(spec, &network)?;
@@ -65,8 +57,8 @@ pub(super) async fn connect(call: Call, body: RelayBody) -> Reply {
         Ok(())
     })
     .await?;
-    if !options.is_empty() {
-        warnings.extend(call.network_options_warning(&container.id).await);
+    if options.contains_key("MacAddress") {
+        warnings.extend(call.mac_address_warning(&container.id, &reference.name).await);
     }
     call.report_ignored(&container.object.key(), &warnings).await;
     Ok(empty(StatusCode::OK))
@@ -92,45 +84,38 @@ pub(super) async fn disconnect(call: Call, body: RelayBody) -> Reply {
 }
 
 impl Call {
-    /// Returns a warning if `networkOptions` cannot be stored, because a member would ignore them.
-    pub(crate) fn network_options_obstacle(&self) -> Result<Option<String>, Failure> {
-        Ok(self.control().older_node(Feature::NetworkOptions)?.map(|node| {
-            format!(
-                "MAC addresses, link-local addresses and other options on a network have no effect until node `{node}` \
-                 is upgraded"
-            )
-        }))
+    /// Refuses entries of `networkOptions` that the container's engine would ignore.
+    pub(crate) fn check_network_options<'a>(
+        &self,
+        container: &Container,
+        entries: impl IntoIterator<Item = &'a Value>,
+    ) -> Result<(), Failure> {
+        let node = self.control().row(&NODES.key(container.status.node_id))?;
+        let engine = node.map(|it| it.engine).unwrap_or_default();
+
+        match entries.into_iter().find_map(|options| too_new_option(options, &engine)) {
+            None => Ok(()),
+            Some((option, since)) => Err(Failure::invalid(format!(
+                "{option} needs Docker {since}, but node `{}` has {engine}; upgrade that engine, or omit the option",
+                container.status.node
+            ))),
+        }
     }
 
-    /// Returns a warning if a container's engine ignores some of its `networkOptions`. Some engines
-    /// that take a MAC address still ignore it when a running container is connected.
-    pub(crate) async fn network_options_warning(&self, id: &str) -> Option<String> {
+    /// Returns a warning if a container did not get its MAC address. Some engines that take one
+    /// still ignore it when a running container is connected.
+    async fn mac_address_warning(&self, id: &str, network: &str) -> Option<String> {
         let container = self.api.find_container(id).await.ok()?;
-        let (options, (node, id)) =
-            (&container.spec().engine.network_options, container.location().ok()?);
-        let engine = self.control().row(&NODES.key(node)).ok()??.engine;
-        let major: u32 = engine.strip_prefix("docker ")?.split('.').next()?.parse().ok()?;
+        let wanted =
+            container.spec().engine.network_options.get(network)?["MacAddress"].as_str()?;
+
+        let (node, id) = container.location().ok()?;
         let found = self.ask_engine(node, &format!("/containers/{id}/json"), ENGINE_TIMEOUT).await;
-        let is_ignored = |(pointer, since): &(&str, u32)| {
-            options.iter().any(|(network, wanted)| {
-                let Some(wanted) = wanted.pointer(pointer).and_then(Value::as_str) else {
-                    return false;
-                };
-                let actual = found["NetworkSettings"]["Networks"][network]
-                    .pointer(pointer)
-                    .and_then(Value::as_str);
-                major < *since
-                    || actual.is_some_and(|it| !it.is_empty() && !it.eq_ignore_ascii_case(wanted))
-            })
-        };
-        let ignored: Vec<&str> =
-            OPTIONS_SINCE.iter().filter(|it| is_ignored(it)).map(|it| &it.0[1..]).collect();
-        (!ignored.is_empty()).then(|| {
-            format!(
-                "{} has no effect with {engine} on node `{}`; upgrade that engine",
-                ignored.join(" and "),
-                container.status.node
-            )
+        let actual = found["NetworkSettings"]["Networks"][network]["MacAddress"].as_str()?;
+
+        (!actual.is_empty() && !actual.eq_ignore_ascii_case(wanted)).then(|| {
+            let node = &container.status.node;
+            format!("the engine of node `{node}` has ignored MacAddress; upgrade that engine")
         })
     }
 
@@ -164,6 +149,13 @@ impl Call {
         }
         Ok(resolved)
     }
+}
+
+/// Returns an option that an engine such as `docker 26.1.5` ignores, and the version that takes it.
+fn too_new_option(options: &Value, engine: &str) -> Option<(&'static str, u32)> {
+    let major: u32 = engine.strip_prefix("docker ")?.split('.').next()?.parse().ok()?;
+    let mut used = OPTIONS_SINCE.into_iter().filter(|it| options.pointer(it.0).is_some());
+    used.find(|it| major < it.1).map(|(pointer, since)| (&pointer[1..], since))
 }
 
 fn check_changeable(spec: &ContainersSpec, network: &Network) -> Result<(), Failure> {

@@ -30,15 +30,15 @@ impl Endpoint {
         let warning = |alias| format!("the alias {alias:?} has no effect: it is not a DNS name");
         let mut warnings: Vec<String> = refused.iter().take(3).map(warning).collect();
         let mut addresses = fields.object("IPAMConfig")?;
-        for key in ["IPv4Address", "IPv6Address"] {
+        for (key, flag) in [("IPv4Address", "--ip"), ("IPv6Address", "--ip6")] {
             let address = excerpt(&addresses.text(key)?);
-            warnings.extend((!address.is_empty()).then(|| {
-                format!(
-                    "the fixed address on network {} has no effect: each node has its own subnet, so use the \
-                     container's name instead of {address}",
+            if !address.is_empty() {
+                return invalid(format!(
+                    "the fixed address {address} cannot be kept on network {}, because each node has its own subnet; \
+                     omit {flag} and use the container's name or an alias, or deploy a Compose file with `smrctl apply`",
                     excerpt(network)
-                )
-            }));
+                ));
+            }
         }
         let options = [
             ("MacAddress", fields.text("MacAddress")?.into()),
@@ -182,14 +182,14 @@ mod tests {
     #[test]
     fn each_option_of_an_endpoint_is_stored_or_reported() {
         let endpoint = json!({"driveropts": {"a": "b"}, "GwPriority": 5,
-            "IPAMConfig": {"IPv4Address": "10.0.0.9", "LinkLocalIPs": ["169.254.0.1"]}});
+            "IPAMConfig": {"IPv4Address": "", "LinkLocalIPs": ["169.254.0.1"]}});
         let (spec, warnings) =
             convert(&json!({"Image": "busybox", "MacAddress": "02:00:00:00:00:01",
             "NetworkingConfig": {"EndpointsConfig": {"default": endpoint}}}));
         let stored = json!({"cluster": {"MacAddress": "02:00:00:00:00:01",
             "LinkLocalIPs": ["169.254.0.1"], "DriverOpts": {"a": "b"}}});
         assert_eq!(json!(spec.engine.network_options), stored);
-        assert!(warnings[0].contains("10.0.0.9") && warnings[1].contains("GwPriority"));
+        assert!(warnings[0].contains("GwPriority"));
         let (spec, warnings) =
             convert(&json!({"Image": "busybox", "MacAddress": "02:00:00:00:00:01",
             "HostConfig": {"NetworkMode": "host"}}));

@@ -181,6 +181,12 @@ impl ContainerRequest {
     /// Completes the health check with the shell or the command in the image's `Config`.
     pub(super) fn inherit_health_command(&mut self, image: &Value) -> Result {
         let Some(mut check) = self.spec.healthcheck.take() else { return Ok(()) };
+        // The engine fills in the command of an image that no node has yet.
+        if self.inherits_health_command && image.is_null() {
+            self.spec.healthcheck = Some(check);
+            return Ok(());
+        }
+
         let mut image = Fields::new("Config", image)?;
         if self.inherits_health_command {
             check.command = image.object("Healthcheck")?.list("Test")?;

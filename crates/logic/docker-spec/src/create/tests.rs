@@ -212,10 +212,10 @@ fn a_one_off_command_runs_once_and_where_its_image_is() {
 
 #[test]
 fn what_has_no_effect_is_named() {
-    let endpoint = json!({"IPAMConfig": {"IPv4Address": "10.0.0.9"}, "GwPriority": 1});
+    let endpoint = json!({"GwPriority": 1});
     let body = json!({"HostConfig": {"KernelMemory": 9}, "NetworkingConfig": {"EndpointsConfig": {"n": endpoint}}});
     let warnings = convert(body).unwrap().1.join("\n");
-    for word in ["fixed address on network n", "GwPriority", "HostConfig.KernelMemory"] {
+    for word in ["GwPriority", "HostConfig.KernelMemory"] {
         assert!(warnings.contains(word), "{warnings}");
     }
 }
@@ -225,6 +225,10 @@ fn invalid_requests_say_why() {
     let host = |host: Value| json!({"HostConfig": host});
     for (body, expected) in [
         (Value::Null, "config cannot be empty"),
+        (
+            json!({"NetworkingConfig": {"EndpointsConfig": {"n": {"IPAMConfig": {"IPv4Address": "10.0.0.9"}}}}}),
+            "fixed address 10.0.0.9 cannot be kept on network n",
+        ),
         (json!({"Env": [1]}), "Env must be a list of strings"),
         (json!({"Env": ["constraint:ssd"]}), "One of operator"),
         (json!({"Env": ["constraint:node.rol==a"]}), "did you mean `node.role`"),

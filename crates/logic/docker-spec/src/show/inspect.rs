@@ -254,6 +254,7 @@ fn health_command(view: &ContainerView<'_>, request: &Value, image: &Value) -> V
     let sent = texts(&request["Healthcheck"]["Test"]);
     match &view.spec.healthcheck {
         _ if !sent.is_empty() => sent,
+        Some(check) if check.inherits_command() => texts(&image["Healthcheck"]["Test"]),
         Some(check) if check.command.is_empty() => vec!["NONE".to_owned()],
         Some(check) => [&["CMD".to_owned()][..], &check.command].concat(),
         None => texts(&image["Healthcheck"]["Test"]),

@@ -87,8 +87,7 @@ impl Conversion<'_> {
         (self.spec, self.warnings) = (request.spec, request.warnings);
         (self.spec.keep_container, self.spec.manual_start) = (false, false);
         if inherits_health_command(self.request) && self.spec.healthcheck.is_none() {
-            let warning = "the health check's timing has no effect: no node has the image with a HEALTHCHECK \
-                           yet; add --health-cmd";
+            let warning = "the health check's timing has no effect: the image has no HEALTHCHECK; add --health-cmd";
             self.warnings.push(warning.to_owned());
         }
         if !is_job(self.request) {
@@ -379,8 +378,13 @@ impl Conversion<'_> {
         let mode = Some(file["Mode"].as_u64().map_or(0o444, saturated));
         let permissions =
             Some(Permissions { owner: number("UID"), group: number("GID"), permissions: mode });
-        let mut mount =
-            ResourceMount { mount_point, permissions, raw: true, ..ResourceMount::default() };
+        let mut mount = ResourceMount {
+            mount_point,
+            permissions,
+            raw: true,
+            read_only: true,
+            ..ResourceMount::default()
+        };
         // Fall back to the name: a secret that was recreated, as after an import, has a new id.
         match self.names.data(kind, id).or_else(|| self.names.data(kind, name)) {
             Some((object, key)) => {

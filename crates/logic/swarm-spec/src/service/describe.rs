@@ -68,6 +68,7 @@ fn as_sent(definition: &Definition, stored: &ContainersSpec) -> Option<Value> {
     // do not appear to have changed.
     sent.networks.clone_from(&stored.networks);
     sent.network_mode.clone_from(&stored.network_mode);
+    sent.engine.network_options.clone_from(&stored.engine.network_options);
     sent.aliases.clone_from(&stored.aliases);
     sent.secrets.clone_from(&stored.secrets);
     sent.resources.clone_from(&stored.resources);
@@ -266,8 +267,9 @@ fn container(spec: &ContainersSpec) -> Value {
 
 fn health_check(check: &Healthcheck) -> Value {
     let kind = if check.command.is_empty() { "NONE" } else { "CMD" };
+    let test = [kind].into_iter().chain(check.command.iter().map(String::as_str));
     object(&[
-        ("Test", [kind].into_iter().chain(check.command.iter().map(String::as_str)).collect()),
+        ("Test", test.filter(|_| !check.inherits_command()).collect()),
         ("Interval", nanos(check.interval)),
         ("Timeout", nanos(check.timeout)),
         ("StartPeriod", nanos(check.start_period)),

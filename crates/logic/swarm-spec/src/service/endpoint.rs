@@ -51,11 +51,10 @@ impl Conversion<'_> {
                     network.aliases.push(alias.to_owned());
                 }
             }
-            if !string_map(&attachment["DriverOpts"]).is_empty() {
-                self.warnings.push(format!(
-                    "the driver options for network {} have no effect",
-                    network.name
-                ));
+            let driver_options = string_map(&attachment["DriverOpts"]);
+            if !driver_options.is_empty() {
+                let options = object(&[("DriverOpts", driver_options.into_iter().collect())]);
+                self.spec.engine.network_options.insert(network.name.clone(), options);
             }
             self.spec.networks.push(network);
         }
