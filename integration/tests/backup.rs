@@ -129,7 +129,7 @@ fn a_restored_node_has_the_backup_state_and_its_containers_keep_running() {
     let smr =
         |node: &Node, arguments: &[&str]| node.program("smr").args(arguments).output().unwrap();
 
-    let created = smr(&node, &["backup", "create", &file]);
+    let created = smr(&node, &["backup", "create", &file, "--no-passphrase"]);
     assert!(created.status.success(), "{created:?}");
     node.apply(LATER).unwrap();
     node.ok(&["remove", "secret/keep/key"]).unwrap();
@@ -179,10 +179,8 @@ fn without_a_passphrase_the_data_key_completes_the_backup() {
     node.apply(LATER).unwrap();
     let config = text(&node.dir().join("smr.toml"));
     let file = text(&node.dir().join("one.backup"));
-    let created = smr(&node, &["backup", "create", &file]);
+    let created = smr(&node, &["backup", "create", &file, "--no-passphrase"]);
     assert!(created.status.success(), "{created:?}");
-    let reported = String::from_utf8(created.stderr).unwrap();
-    assert!(reported.contains("the backup does not include the data key"), "{reported}");
     let reported = succeeds(&node, &["backup", "verify", &file, "--config", &config]);
     assert!(reported.contains("authentic: yes"), "{reported}");
     node.stop().unwrap();

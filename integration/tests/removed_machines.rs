@@ -217,7 +217,11 @@ fn after_a_recovery() {
 #[test]
 fn after_a_restore() {
     check_removal(|cluster| {
-        cluster[1].program("smr").args(["backup", "create", "saved"]).output().unwrap();
+        cluster[1]
+            .program("smr")
+            .args(["backup", "create", "saved", "--no-passphrase"])
+            .output()
+            .unwrap();
         cluster.node(2).kill().unwrap();
         cluster.node(1).stop().unwrap();
         let notes = smr(&cluster[1], "backup restore saved --force");

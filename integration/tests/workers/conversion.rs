@@ -68,7 +68,7 @@ fn a_new_data_key_restarts_nothing_and_opens_old_backups() -> Result<()> {
     cluster[1].apply(&site("a", 1, 8001))?;
     let (before, old_key) = (started(&rig[1]), data_key(&cluster[1]));
     let [old, new] = ["old", "new"].map(|it| rig.dir().join(it).display().to_string());
-    smr(&cluster[1], &["backup", "create", &old])?;
+    smr(&cluster[1], &["backup", "create", &old, "--no-passphrase"])?;
 
     cluster.node(3).kill()?;
     let waited = cluster[1].smrctl(&["cert", "rotate-data-key", "--timeout", "3s"])?;
@@ -86,7 +86,7 @@ fn a_new_data_key_restarts_nothing_and_opens_old_backups() -> Result<()> {
     cluster[3].apply(&site("a", 1, 8001))?;
     assert_eq!(started(&rig[1]), before);
 
-    smr(&cluster[1], &["backup", "create", &new])?;
+    smr(&cluster[1], &["backup", "create", &new, "--no-passphrase"])?;
     assert!(opens(&cluster[2], &new, &new_key) && !opens(&cluster[2], &new, &old_key));
     assert!(opens(&cluster[2], &old, &old_key));
     for number in 1..=3 {

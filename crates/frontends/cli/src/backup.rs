@@ -43,7 +43,9 @@ fn create(settings: &Settings, args: BackupCreateArgs, hooks: Hooks) -> Outcome 
         return Err(Error::Exists { path });
     }
     let passphrase = match passphrase::from_arg(&args.passphrase)? {
-        None if !args.no_passphrase && passphrase::can_ask() => ask_twice()?,
+        None if args.no_passphrase => None,
+        None if passphrase::can_ask() => Some(ask_twice()?),
+        None => return Err(passphrase_required()),
         given => given,
     };
     let lock = passphrase.as_ref().map(|it| KeyLock::new(it, KdfCosts::default())).transpose();
@@ -53,25 +55,27 @@ fn create(settings: &Settings, args: BackupCreateArgs, hooks: Hooks) -> Outcome 
     }
     let info = block_on(write(settings, &path, lock.as_ref(), passphrase.as_ref(), hooks))?;
     settings.printer.line(summary(&path, &info))?;
-    if !info.has_key {
-        settings.printer.note(
-            "the backup does not include the data key: to restore it on another machine, keep a node's `pki/data.key` \
-             in a safe place, or create the backup with `--passphrase-file FILE`",
-        );
-    }
     Ok(DONE)
 }
 
-fn ask_twice() -> Result<Option<SecretString>, Error> {
-    let first = passphrase::ask("Passphrase for the data key (empty to omit the key)")?;
+/// Without the data key, a backup restores nothing once the servers are gone.
+fn passphrase_required() -> Error {
+    Error::usage(
+        "a backup needs a passphrase, or it lacks the data key and cannot be restored on a new machine",
+        "add `--passphrase-file FILE`; if you keep a node's `pki/data.key` in a safe place, add `--no-passphrase`",
+    )
+}
+
+fn ask_twice() -> Result<SecretString, Error> {
+    let first = passphrase::ask("Passphrase for the data key")?;
     if first.expose_secret().is_empty() {
-        return Ok(None);
+        return Err(passphrase_required());
     }
     let second = passphrase::ask("Repeat the passphrase")?;
     if first.expose_secret() != second.expose_secret() {
         return Err(Error::usage("the passphrases do not match", "try again"));
     }
-    Ok(Some(first))
+    Ok(first)
 }
 
 async fn stream(settings: &Settings, lock: Option<&KeyLock>) -> Outcome {

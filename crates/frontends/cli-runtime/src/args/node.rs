@@ -246,7 +246,7 @@ pub struct BackupCreateArgs {
     pub file: PathBuf,
     #[command(flatten)]
     pub passphrase: PassphraseArg,
-    /// Do not prompt for a passphrase, and omit the data key
+    /// Omit the data key; a restore on another machine then needs a node's `pki/data.key`
     #[arg(long, conflicts_with = "passphrase_file")]
     pub no_passphrase: bool,
     /// Replace the file if it exists

@@ -105,6 +105,13 @@ fn backups_never_overwrite_each_other() {
 }
 
 #[test]
+fn a_backup_without_its_key_has_to_be_asked_for() {
+    let ran = Sandbox::new().run(&["smr", "backup", "create", "a.backup"]);
+    assert!(ran.stderr.contains("add `--no-passphrase`"), "{}", ran.stderr);
+    assert_eq!(ran.code, 2);
+}
+
+#[test]
 fn empty_variables_count_as_unset() {
     let place = Sandbox::new();
     let mut command = place.command(&["smr", "config", "show"]);
