@@ -13,15 +13,18 @@ use crate::moving_in::Shell;
 const SHOP: &str = "services: {web: {image: 'busybox:latest', init: true, command: sh -c 'echo started; exec sleep 3600'}}";
 
 #[test]
-fn unsent_input_gets_a_warning_and_a_log_that_its_node_ends_an_error() -> Result<()> {
+fn piped_input_arrives_and_a_log_that_its_node_ends_is_an_error() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
     let mut node = Node::start(&lab, "")?;
     let shell = Shell::new(&lab, &node)?;
     shell.write("shop", SHOP)?;
     shell.run("shop", "smrctl apply . --wait; echo hi >input")?;
 
-    let printed = shell.run("shop", "smrctl exec shop/web -- wc -c <input")?;
-    assert!(printed.starts_with("0\nwarning: standard input was not sent"), "{printed}");
+    assert_eq!(shell.run("shop", "smrctl exec shop/web -- wc -c <input")?, "3");
+    assert_eq!(
+        shell.run("shop", "yes 2>/dev/null | smrctl exec shop/web -- echo unread")?,
+        "unread"
+    );
     assert_eq!(shell.run("shop", "smrctl exec shop/web -- wc -c </dev/null")?, "0");
     assert_eq!(shell.run("shop", "cat input | smrctl exec -T shop/web -- wc -c")?, "3");
 

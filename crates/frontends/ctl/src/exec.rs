@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
+use rustix::fs::FileType;
 use smr_cli_runtime::{
     args::{ExecArgs, RunArgs},
     error::Error,
@@ -55,8 +56,7 @@ pub(crate) async fn run(settings: &Settings, args: RunArgs) -> Outcome {
 
 fn query(args: &ExecArgs) -> Result<ExecQuery, Error> {
     let command = words(args)?;
-    let Streams { input, tty } =
-        streams(args, io::stdin().is_terminal(), io::stdout().is_terminal())?;
+    let Streams { input, tty } = streams(args, Input::detect(), io::stdout().is_terminal())?;
     let size = tty.then(crossterm::terminal::size).and_then(Result::ok);
     Ok(ExecQuery {
         command: serde_json::to_string(&command)
@@ -102,19 +102,29 @@ async fn forward_io(settings: &Settings, exec: Exec, query: &ExecQuery) -> Outco
         Err(err) = sending => Err(err),
     };
     drop(raw);
-
-    // Compose forwards input by default, so its users would take an import that read nothing for a success.
-    if !with_input && has_unread_input() {
-        settings
-            .printer
-            .note("warning: standard input was not sent to the command; add `-i` to send it");
-    }
     result
 }
 
-fn has_unread_input() -> bool {
-    let input = io::stdin();
-    !input.is_terminal() && rustix::io::ioctl_fionread(&input).is_ok_and(|bytes| bytes > 0)
+/// What standard input is connected to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Input {
+    /// A terminal.
+    Terminal,
+    /// A pipe, socket or file, which may have data now or later.
+    Data,
+    /// `/dev/null` or another device, or nothing.
+    Nothing,
+}
+
+impl Input {
+    fn detect() -> Self {
+        let stdin = io::stdin();
+        match rustix::fs::fstat(&stdin).map(|it| FileType::from_raw_mode(it.st_mode)) {
+            _ if stdin.is_terminal() => Self::Terminal,
+            Ok(FileType::CharacterDevice | FileType::Directory) | Err(_) => Self::Nothing,
+            Ok(_) => Self::Data,
+        }
+    }
 }
 
 /// Converts an exit code. Codes that do not fit in a byte become 255.
@@ -130,8 +140,9 @@ struct Streams {
 }
 
 /// Decides which streams to attach. The default shell is interactive when run on a terminal.
-fn streams(args: &ExecArgs, stdin: bool, stdout: bool) -> Result<Streams, Error> {
-    if args.tty && !stdin {
+/// Data is always forwarded, as in Compose: an import that read nothing would look like a success.
+fn streams(args: &ExecArgs, stdin: Input, stdout: bool) -> Result<Streams, Error> {
+    if args.tty && stdin != Input::Terminal {
         return Err(Error::usage(
             "`-t` requires a terminal, but standard input is not one",
             "omit `-t`; `-i` alone forwards standard input",
@@ -140,9 +151,9 @@ fn streams(args: &ExecArgs, stdin: bool, stdout: bool) -> Result<Streams, Error>
     if args.no_tty {
         return Ok(Streams { input: true, tty: false });
     }
-    let terminal = stdin && stdout;
+    let terminal = stdin == Input::Terminal && stdout;
     let shell = args.command.is_none() && args.words.is_empty();
-    let input = args.interactive || (shell && terminal);
+    let input = args.interactive || stdin == Input::Data || (shell && terminal);
     Ok(Streams { input, tty: args.tty || (input && terminal) })
 }
 
@@ -176,12 +187,15 @@ async fn send(mut input: ExecInput, tty: bool) -> Result<(), Error> {
             read = stdin.read(&mut buffer) => {
                 let length = read
                     .map_err(|source| Error::Terminal { what: "standard input", source })?;
-                if length == 0 {
-                    input.end().await?;
-                    // Keep the connection open until the command exits.
+                let sent = match length {
+                    0 => input.end().await,
+                    _ => input.write(Bytes::copy_from_slice(&buffer[..length])).await,
+                };
+                // A command may exit without reading. The output then has its exit code, or else the error
+                // of the connection, which stays open until then.
+                if length == 0 || sent.is_err() {
                     std::future::pending::<()>().await;
                 }
-                input.write(Bytes::copy_from_slice(&buffer[..length])).await?;
             }
             _ = resized.recv(), if tty => {
                 if let Ok((width, height)) = crossterm::terminal::size() {
@@ -213,7 +227,7 @@ impl Drop for RawMode {
 mod tests {
     use clap::Parser as _;
 
-    use super::*;
+    use super::{Input::*, *};
     use smr_cli_runtime::args::{ClientCommand, Smrctl, SmrctlCommand};
 
     fn exec(line: &[&str]) -> ExecArgs {
@@ -235,17 +249,18 @@ mod tests {
             (input, tty)
         };
         for both in [&["-it", REPLICA, "sh"][..], &[REPLICA, "-i", "-t", "--", "sh"]] {
-            assert_eq!(given(both, true, true), (true, true), "{both:?}");
-            let err = streams(&exec(both), false, true).unwrap_err();
+            assert_eq!(given(both, Terminal, true), (true, true), "{both:?}");
+            let err = streams(&exec(both), Nothing, true).unwrap_err();
             assert_eq!(err.to_string(), "`-t` requires a terminal, but standard input is not one");
             assert_eq!(err.exit_code(), 2);
         }
-        assert_eq!(given(&["-t", REPLICA, "ls"], true, false), (false, true));
-        assert_eq!(given(&["-i", REPLICA, "cat"], false, true), (true, false));
-        assert_eq!(given(&["--it", REPLICA, "cat"], true, true), (true, true));
-        assert_eq!(given(&[REPLICA, "ls"], true, true), (false, false));
-        assert_eq!(given(&[REPLICA], true, true), (true, true), "a shell at the terminal");
-        assert_eq!(given(&[REPLICA], false, true), (false, false));
+        assert_eq!(given(&["-t", REPLICA, "ls"], Terminal, false), (false, true));
+        assert_eq!(given(&["-i", REPLICA, "cat"], Nothing, true), (true, false));
+        assert_eq!(given(&["--it", REPLICA, "cat"], Terminal, true), (true, true));
+        assert_eq!(given(&[REPLICA, "psql"], Data, true), (true, false), "a dump in a pipe");
+        assert_eq!(given(&[REPLICA, "ls"], Terminal, true), (false, false));
+        assert_eq!(given(&[REPLICA], Terminal, true), (true, true), "a shell at the terminal");
+        assert_eq!(given(&[REPLICA], Nothing, true), (false, false));
     }
 
     #[test]
