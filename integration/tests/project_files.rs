@@ -90,7 +90,8 @@ mod main_flow {
 }
 
 #[test]
-fn a_project_under_a_new_name_waits_for_the_writer_of_its_directory() -> anyhow::Result<()> {
+fn a_project_under_a_new_name_is_refused_until_the_writer_of_its_directory_is_removed()
+-> anyhow::Result<()> {
     let Some(lab) = smr_integration::Lab::require() else { return Ok(()) };
     let node = smr_integration::Node::start(&lab, "")?;
     let apply = |name: &str| {
@@ -103,8 +104,8 @@ fn a_project_under_a_new_name_waits_for_the_writer_of_its_directory() -> anyhow:
     apply("old")?;
     node.wait_running("old-", 1, LIMIT)?;
     let renamed = apply("new")?;
-    assert!(renamed.stderr.contains("smrctl remove containers/old/db"), "{renamed:?}");
-    crate::backups::wait_output(&node, &["ps", "-o", "json"], "VolumeInUse", true)?;
-    node.ok(&["remove", "containers/old/db"])?;
+    assert!(renamed.code != 0 && renamed.stderr.contains("smrctl remove old"), "{renamed:?}");
+    node.ok(&["remove", "old"])?;
+    apply("new")?;
     node.wait_running("new-", 1, LIMIT).map(drop)
 }

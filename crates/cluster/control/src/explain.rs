@@ -2,7 +2,6 @@
 //! new documents.
 
 use std::{
-    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -16,7 +15,7 @@ use smr_model::{
 use smr_placement::{
     NODE_PREFIXES, Nodes, UnlocatedReplica, VolumeDirectory, VolumeNode, VolumePlacement,
 };
-use smr_reconcile::{has_named_volumes, without_abandoned_volumes};
+use smr_reconcile::has_named_volumes;
 use smr_scheduler::{Cluster, Decision, KeptContainer, Node, Replica, Request, Workload};
 use smr_state::Revision;
 use smr_wire::{
@@ -73,13 +72,7 @@ impl Control {
         let (_, assignments) = self.assignments().await?;
         let (_, rollouts) = self.rollouts().await?;
         let (containers_on, done) = self.data_nodes().await?;
-        let mut located = self.replica_volumes()?;
-        let is_removed = |id: u64| nodes.iter().all(|it| it.id != id);
-        for known in located.values_mut() {
-            if let Cow::Owned(binding) = without_abandoned_volumes(known, is_removed) {
-                *known = binding;
-            }
-        }
+        let located = self.replica_volumes()?;
         let (volumes, members) = self.volume_directory(&loaded, &located)?;
         let mut workloads = Vec::with_capacity(objects.len());
         for (key, object) in &objects {

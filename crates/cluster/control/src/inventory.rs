@@ -29,30 +29,20 @@ impl Control {
     }
 }
 
-/// Returns warnings for updates that engines cannot make in place: a volume stays as it was
-/// created, and a network is recreated later.
+/// Returns warnings for changed networks, which engines cannot update in place.
 pub(crate) fn in_place_warnings(results: &[ApplyResult]) -> Vec<Warning> {
     let changed = results.iter().filter(|result| {
-        result.action == ApplyAction::Updated
+        result.key.kind == Kind::Network
+            && result.action == ApplyAction::Updated
             && result.changes.iter().any(|change| change.path.starts_with("spec"))
     });
-    let warning = |result: &ApplyResult| {
-        let key = &result.key;
-        let why = match key.kind {
-            Kind::Volume => {
-                "Docker cannot modify an existing volume: remove the object and apply it again, which deletes the \
-                 data, or use another name"
-            }
-            Kind::Network => {
-                "`internal` applies at once; for other changes, each node recreates the network once no container is \
-                 attached to it"
-            }
-            _ => return None,
-        };
-        let message = format!("`{key}`: {why} (see `smrctl ps {}`)", key.kind);
-        Some(Warning { message })
+    let warning = |ApplyResult { key, .. }: &ApplyResult| Warning {
+        message: format!(
+            "`{key}`: `internal` applies at once; for other changes, each node recreates the network once no \
+             container is attached to it (see `smrctl ps network`)"
+        ),
     };
-    changed.filter_map(warning).collect()
+    changed.map(warning).collect()
 }
 
 #[cfg(test)]
@@ -63,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changing_a_volume_in_place_gives_a_warning() {
+    fn changing_a_network_in_place_gives_a_warning() {
         let result = |kind, action, path: &str| ApplyResult {
             key: ObjectKey::new(kind, "shop", "data"),
             action,
@@ -76,10 +66,9 @@ mod tests {
             }],
         };
         let count = |result| in_place_warnings(&[result]).len();
-        assert_eq!(count(result(Kind::Volume, ApplyAction::Updated, "spec.driver_opts.size")), 1);
         assert_eq!(count(result(Kind::Network, ApplyAction::Updated, "spec.internal")), 1);
-        assert_eq!(count(result(Kind::Volume, ApplyAction::Updated, "meta.labels.a")), 0);
-        assert_eq!(count(result(Kind::Volume, ApplyAction::Created, "spec")), 0);
+        assert_eq!(count(result(Kind::Network, ApplyAction::Updated, "meta.labels.a")), 0);
+        assert_eq!(count(result(Kind::Network, ApplyAction::Created, "spec")), 0);
         assert_eq!(count(result(Kind::Containers, ApplyAction::Updated, "spec.tag")), 0);
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use smr_keyspace::{LOCATIONS, OBJECTS, VOLUME_DATA, VOLUMES};
-use smr_model::{Definition, LocatedVolume, NodeVolumes, Spec, VolumeOrigin};
+use smr_model::{LocatedVolume, NodeVolumes, VolumeOrigin};
 use smr_wire::{VolumeView, Warning};
 
 use crate::{Control, Error, Transaction, volumes::put_or_delete};
@@ -111,41 +111,6 @@ impl Control {
         warnings.sort_by(|a, b| a.message.cmp(&b.message));
         warnings.dedup();
         Ok(warnings)
-    }
-
-    /// Warns about `volume` objects that name the same engine volume as another object. That is not
-    /// an error: it is how two Compose projects share a volume.
-    pub(crate) fn shared_volume_warnings(
-        &self,
-        definitions: &[Definition],
-    ) -> Result<Vec<Warning>, Error> {
-        let engine_name = |definition: &Definition| match &definition.spec {
-            Spec::Volume(spec) => Some((
-                definition.key(),
-                spec.name_on_engine(&definition.meta.group, &definition.meta.name),
-            )),
-            _ => None,
-        };
-        let applied: BTreeMap<_, _> = definitions.iter().filter_map(engine_name).collect();
-        if applied.is_empty() {
-            return Ok(Vec::new());
-        }
-        let stored = self.stored_objects()?.objects;
-        let mut all: BTreeMap<_, _> =
-            stored.iter().filter_map(|it| engine_name(&it.definition)).collect();
-        all.extend(applied.clone());
-        let mut by_name: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for (key, name) in &all {
-            by_name.entry(name).or_default().push(format!("`{}`", key.short()));
-        }
-        by_name.retain(|name, keys| keys.len() > 1 && applied.values().any(|it| it == name));
-        let warning = |(name, keys): (&str, Vec<String>)| Warning {
-            message: format!(
-                "{} are the same Docker volume `{name}` and share its data; set another `engineName` to separate them",
-                keys.join(" and ")
-            ),
-        };
-        Ok(by_name.into_iter().map(warning).collect())
     }
 
     /// Returns every node's volume list from the local copy.

@@ -65,7 +65,7 @@ impl Control {
     }
 
     /// Deletes the objects named in YAML or JSON documents. The documents are parsed as by `apply`,
-    /// but only their keys are used.
+    /// but only their keys are used. Volumes stay, because removing them would delete their data.
     pub async fn remove(
         &self,
         body: &str,
@@ -73,8 +73,15 @@ impl Control {
         actor: &Actor,
     ) -> Result<DeleteResponse, Error> {
         let Documents { definitions, .. } = Documents::read_encrypted(body, source)?;
-        let keys = definitions.iter().map(|definition| definition.key()).collect();
-        self.delete_all(self.with_pending_orphans(keys)?, None, actor).await
+        let keys = definitions.iter().map(|definition| definition.key());
+        let (volumes, keys): (Vec<_>, _) = keys.partition(|key| key.kind == Kind::Volume);
+        let mut done = self.delete_all(self.with_pending_orphans(keys)?, None, actor).await?;
+
+        for key in volumes {
+            let exists = self.has_row(&OBJECTS.key(&key))?;
+            if exists { &mut done.kept } else { &mut done.missing }.push(key);
+        }
+        Ok(done)
     }
 
     /// Deletes objects; those that do not exist are listed as missing.

@@ -5,6 +5,7 @@
 //! next one to compare against.
 
 mod data;
+mod left_data;
 mod membership;
 mod names;
 mod releases;

@@ -102,7 +102,8 @@ impl Control {
     ) -> Result<ObjectPlan, Error> {
         container_name::check_distinct(definitions)?;
         self.check_new_fields(definitions)?;
-        let mut volume_warnings = self.admit_volumes(definitions)?;
+        self.check_second_project(apply, definitions, leaving)?;
+        let mut volume_warnings = self.admit_volumes(apply, definitions)?;
         volume_warnings.extend(self.replaced_mount_warnings(definitions)?);
         let names = self.engine_names(definitions)?;
         let conflicts = self.conflict_check(definitions)?;
@@ -110,6 +111,9 @@ impl Control {
         let comparisons = self.compare_all(apply, definitions, stored)?;
         let replacements: Vec<_> = comparisons.iter().map(|(_, it)| it.replacement()).collect();
         crate::socket_roles::check_socket_roles(&replacements, actor)?;
+        for Replacement { wanted, stored } in &replacements {
+            self.check_volume_change(wanted, *stored)?;
+        }
 
         let mut admission = self.admit_ingress_without(&replacements, leaving)?;
         let as_written: Vec<_> = comparisons
@@ -168,7 +172,6 @@ impl Control {
             )?);
         }
         warnings.extend(volume_warnings);
-        warnings.extend(self.shared_volume_warnings(definitions)?);
 
         let affected = request.affected.into_keys().collect();
         Ok(ObjectPlan { steps, results, warnings, displaced: admission.displaced, affected })

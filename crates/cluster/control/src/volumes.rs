@@ -2,6 +2,7 @@
 //! stays until the volume is removed or a user forgets it.
 
 mod admission;
+mod second_project;
 mod standby_notes;
 
 use std::collections::BTreeMap;
@@ -190,10 +191,15 @@ impl Control {
         let revision = self.revision();
         let names = self.node_names()?;
         let known = self.replica_volumes()?;
-        let mut volumes: Vec<VolumeView> = known
-            .iter()
-            .flat_map(|(replica, known)| known.volumes.iter().map(|it| view(replica, it, &names)))
-            .collect();
+        let mut volumes = Vec::new();
+        for (replica, known) in &known {
+            let object = self.stored_object(&replica.object()).ok().flatten();
+            let pinning = object.map(|it| smr_reconcile::pinning_volumes(known, &it.definition));
+            volumes.extend(known.volumes.iter().map(|volume| VolumeView {
+                pins: pinning.iter().flatten().any(|(it, _)| *it == volume),
+                ..view(replica, volume, &names)
+            }));
+        }
         volumes.sort_by(|a, b| {
             let sort_key = |it: &VolumeView| (it.group.clone(), it.replica.clone());
             let ((group, replica), (group_b, replica_b)) = (sort_key(a), sort_key(b));
@@ -238,5 +244,6 @@ pub fn view(
         since: volume.since,
         backup: None,
         problem: None,
+        pins: false,
     }
 }

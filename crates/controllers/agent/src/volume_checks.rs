@@ -9,13 +9,14 @@ use jiff::Timestamp;
 use smr_control::{Control, Report};
 use smr_engine::{ContainerEngine, Error, VolumeRequest};
 use smr_host::Host;
-use smr_keyspace::{OBJECTS, VOLUME_DATA};
+use smr_keyspace::{LOCATIONS, OBJECTS, VOLUME_DATA};
 use smr_model::{
-    Definition, Event, Kind, LocatedVolume, Mount, MountKind, ObjectKey, Reason, ReasonCode,
-    ReplicaKey, Spec, VolumeClaim, VolumeContents, VolumeData, VolumeOrigin,
+    Definition, EngineSpec, Event, Kind, LocatedVolume, Mount, MountKind, ObjectKey, Reason,
+    ReasonCode, ReplicaKey, Spec, VolumeClaim, VolumeContents, VolumeData, VolumeFacts,
+    VolumeOrigin,
 };
 use smr_operations::{Plan, StartVerdict};
-use smr_reconcile::{ActionError, ActionErrorKind};
+use smr_reconcile::{ActionError, ActionErrorKind, PREVIOUS_SUFFIX, Start};
 use tokio::time::timeout;
 
 use crate::convert::{action_error, error_chain};
@@ -115,26 +116,89 @@ pub(crate) async fn on_host<T: Send + 'static>(
     timeout(READ_TIMEOUT, looking).await.ok()?.ok()?
 }
 
-/// Marks the claim of an empty volume that takes the place of one with the replica's data.
+/// Fails if a volume that the image brings would take the place of the replica's data. `spec` has all
+/// mounts of the new container, and `added` are the paths of those that only the image declares.
+pub(crate) async fn refuse_empty_start(
+    control: &Control,
+    engine: &dyn ContainerEngine,
+    key: &ReplicaKey,
+    (spec, generation): (&EngineSpec, u64),
+    added: &[String],
+) -> Result<(), ActionError> {
+    if added.is_empty() {
+        return Ok(());
+    }
+    let Some(known) = control.row(&LOCATIONS.key(key)).map_err(unreadable)? else { return Ok(()) };
+    let Some(object) = control.object_at(&key.object(), generation).await.map_err(unreadable)?
+    else {
+        return Ok(());
+    };
+
+    let failed = |error| action_error(&error);
+    let previous = format!("{}{PREVIOUS_SUFFIX}", spec.name);
+    let previous = engine.inspect(&previous).await.map_err(failed)?;
+    let start = Start {
+        definition: &object.definition,
+        known: &known,
+        image_volumes: &engine.image_volumes(&spec.image).await.map_err(failed)?,
+        previous_mounts: previous.as_ref().map(|container| &container.mounts[..]),
+    };
+
+    for mount in spec.mounts.iter().filter(|mount| added.contains(&mount.target)) {
+        let new = LocatedVolume {
+            kind: VolumeOrigin::Image,
+            source: mount.source.clone(),
+            mount_point: mount.target.clone(),
+            name: String::new(),
+            node: control.node_id(),
+            since: Timestamp::now(),
+            is_discarded: false,
+            facts: VolumeFacts::NEW,
+        };
+        for old in start.data_left_behind(&new) {
+            if old.node != new.node || !is_empty(engine, &old.source).await {
+                return Err(empty_start(key, &new, old));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn empty_start(key: &ReplicaKey, new: &LocatedVolume, old: &LocatedVolume) -> ActionError {
+    let message = format!(
+        "its image declares a volume at `{}`, which would start empty, while its data is in `{}` at `{}`; use the \
+         previous image and mounts, or mount a named volume at `{0}`. To start empty, which deletes nothing: `smrctl \
+         volume forget {}/{} --volume {1}`",
+        new.mount_point,
+        old.source,
+        old.mount_point,
+        key.group,
+        key.generated_name(),
+    );
+    ActionError { kind: ActionErrorKind::Refused, code: ReasonCode::EmptyStart, message }
+}
+
+async fn is_empty(engine: &dyn ContainerEngine, source: &str) -> bool {
+    let found = read_contents(engine, source, &VolumeData::default()).await;
+    matches!(found, Ok(VolumeContents::Empty { .. } | VolumeContents::Missing))
+}
+
+/// Marks the claim of an empty volume that the definition puts in the place of one with the replica's data.
 pub(crate) async fn note_empty_start(
     control: &Control,
     engine: &dyn ContainerEngine,
     key: &ReplicaKey,
     claim: &mut VolumeClaim,
 ) -> Option<()> {
-    let known = control.row(&smr_keyspace::LOCATIONS.key(key)).ok()??;
+    let known = control.row(&LOCATIONS.key(key)).ok()??;
     if claim.movable || known.find(&claim.volume).is_some() {
         return None;
     }
     let object = control.decode(&control.raw_row(&OBJECTS.key(key.object())).ok()??).ok()?;
 
-    let is_empty = async |source: &str| {
-        let found = read_contents(engine, source, &VolumeData::default()).await;
-        matches!(found, Ok(VolumeContents::Empty { .. } | VolumeContents::Missing))
-    };
     for old in smr_reconcile::displaced_volumes(&known, &claim.volume, &object.definition) {
-        if old.node != control.node_id() || !is_empty(&old.source).await {
-            claim.volume.facts.is_empty_start = is_empty(&claim.volume.source).await;
+        if old.node != control.node_id() || !is_empty(engine, &old.source).await {
+            claim.volume.facts.is_empty_start = is_empty(engine, &claim.volume.source).await;
             break;
         }
     }
@@ -171,7 +235,7 @@ async fn claim_lost(control: &Control, key: &ReplicaKey, mount: &Mount) -> Optio
             && it.kind != VolumeOrigin::Image
             && smr_reconcile::is_mounted_by(it, &object.definition)
     };
-    let volumes = control.row(&smr_keyspace::LOCATIONS.key(holder)).ok()??.volumes.into_iter();
+    let volumes = control.row(&LOCATIONS.key(holder)).ok()??.volumes.into_iter();
     let claims: Vec<_> =
         volumes.filter(is_wanted).map(|volume| VolumeClaim { volume, movable: false }).collect();
     control.claim_volumes(key, &claims).await.ok().map(drop)

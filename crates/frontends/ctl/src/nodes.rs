@@ -171,10 +171,37 @@ pub(crate) fn label_changes(
     }
 }
 
+/// Lists the replicas that would wait for their data without the node, and asks on a terminal.
+async fn confirm_waiting_replicas(
+    settings: &Settings,
+    client: &smr_client::Client,
+    args: &NodeRmArgs,
+) -> Result<(), Error> {
+    // The removal reports an unknown node, or a cluster that does not answer.
+    let (Ok(node), Ok(list)) = tokio::join!(client.node(&args.node.node), client.volumes()) else {
+        return Ok(());
+    };
+    let (node, mut volumes) = (node.status, list.items);
+    volumes.retain(|volume| volume.node_id == node.id && volume.pins);
+    if volumes.is_empty() {
+        return Ok(());
+    }
+
+    let printer = settings.printer;
+    printer.note(format_args!("these replicas have data on {}, and will wait for it:", node.name));
+    for smr_wire::VolumeView { group, replica, source, mount_point, .. } in &volumes {
+        printer.note(format_args!("  {group}/{replica}: `{source}` at `{mount_point}`"));
+    }
+    printer.note(
+        "`smrctl volume move`, `failover` or `restore` brings the data to another node; `smrctl volume forget` \
+         starts a replica without it",
+    );
+    crate::take_over::confirm(settings, args.yes, "Remove the node?")
+}
+
 async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
     let client = settings.client()?;
-    // A node that has removed itself answers no more, so ask first.
-    let volumes = client.volumes().await.map(|list| list.items).unwrap_or_default();
+    confirm_waiting_replicas(settings, &client, args).await?;
     let removing = client.remove_node(&args.node.node, args.force);
     let removed = with_progress_note(settings, "removing the node", removing).await?;
     let status = &removed.node.status;
@@ -186,22 +213,6 @@ async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
         ))?;
     }
 
-    let mut left: Vec<_> = volumes
-        .iter()
-        .filter(|it| it.node_id == status.id)
-        .map(|it| format!("`{}` of {}/{}", it.source, it.group, it.replica))
-        .collect();
-    if left.len() > 10 {
-        left.truncate(10);
-        left.push("and more".to_owned());
-    }
-    if !left.is_empty() {
-        settings.printer.note(format_args!(
-            "warning: it has data: {}. A volume of an image without a copy or backup starts empty elsewhere; \
-             other replicas wait, and `smrctl ps` shows their ways out",
-            left.join(", ")
-        ));
-    }
     if let Some(own) = &removed.kept {
         own_certificate::replace(settings, &client, own).await;
     }

@@ -7,7 +7,7 @@ use smr_cli_runtime::{
     error::Error,
     settings::{Persona, Settings},
 };
-use smr_model::{Kind, ObjectKey, ObjectRef, SourceName, parse};
+use smr_model::{Feature, Kind, ObjectKey, ObjectRef, SourceName, parse};
 use smr_pack::SourceText;
 use smr_wire::{DeleteQuery, DeleteResponse};
 
@@ -28,7 +28,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     if args.volumes {
         options.refuse_empty_project()?;
     }
-    source::warn_unused_set(&args.sources, &options.set);
+    source::refuse_unused_set(&args.sources, &options.set)?;
     for group in source::group_by_project(&args.sources) {
         let name = group[0];
         match source::read(&group, &options).await? {
@@ -41,8 +41,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         pieces.retain(|piece| {
             let kept = volume_of_project(piece);
             if let Some(volume) = &kept {
-                let hint = "use `--volumes` to remove it and its data";
-                settings.printer.note(format_args!("kept: {volume}; {hint}"));
+                note_kept(settings, volume);
             }
             kept.is_none()
         });
@@ -72,6 +71,11 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let options = DeleteQuery { volumes: args.volumes, ..DeleteQuery::default() };
     let mut responses = Vec::new();
     if !pieces.is_empty() {
+        // An older node deletes every volume that it is sent.
+        if !args.volumes && defined_keys.iter().any(|key| key.kind == Kind::Volume) {
+            let (nodes, what) = (client.nodes().await?.items, "remove FILE without --volumes");
+            crate::older_nodes::require(&nodes, Feature::SafeDefaults, what)?;
+        }
         let body = Body::new(pieces);
         if body.is_empty() {
             return Err(source::no_definitions(&args.sources));
@@ -92,6 +96,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
                 _ => format!("object proposed for deleting: {}", key.kind),
             })?;
         }
+        response.kept.iter().for_each(|volume| note_kept(settings, volume));
         note_missing(settings, &response);
         warn(settings, &response);
         responses.push(response);
@@ -179,6 +184,12 @@ fn warn(settings: &Settings, response: &DeleteResponse) {
     for warning in &response.warnings {
         settings.printer.note(format_args!("warning: {}", warning.message));
     }
+}
+
+fn note_kept(settings: &Settings, volume: &ObjectKey) {
+    settings
+        .printer
+        .note(format_args!("kept: {volume}; use `--volumes` to remove it and its data"));
 }
 
 fn note_missing(settings: &Settings, response: &DeleteResponse) {

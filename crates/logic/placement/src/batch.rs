@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use smr_keyspace::{
-    ASSIGNMENTS, LOCATIONS, OBJECTS, RELEASES, RESTARTS, ROLLOUTS, RowKey, STATUSES, VERDICTS,
+    ASSIGNMENTS, OBJECTS, RELEASES, RESTARTS, ROLLOUTS, RowKey, STATUSES, VERDICTS,
 };
-use smr_model::{
-    Assignment, Event, GenerationStatus, ObjectKey, Release, ReplicaKey, ReplicaVolumes, Rollout,
-};
+use smr_model::{Assignment, Event, GenerationStatus, ObjectKey, Release, ReplicaKey, Rollout};
 use smr_state::{Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
 /// Maximum operations, and compares, per transaction.
@@ -92,21 +90,6 @@ impl AssignmentBatch {
     pub fn delete(&mut self, replica: &ReplicaKey, revision: Revision) {
         let key = ASSIGNMENTS.key(replica);
         self.writes_for(&replica.group, &replica.name).delete(&key, Some(revision));
-    }
-
-    /// Writes a replica's volume locations, replacing the record at revision `revision`.
-    pub fn put_location(
-        &mut self,
-        replica: &ReplicaKey,
-        volumes: &ReplicaVolumes,
-        revision: Revision,
-    ) {
-        let key = LOCATIONS.key(replica);
-        let writes = self.writes_for(&replica.group, &replica.name);
-        if volumes.is_empty() {
-            return writes.delete(&key, Some(revision));
-        }
-        writes.put(&key, volumes, revision);
     }
 
     /// Writes the rollout of an object. `revision` is the revision of the one it replaces, 0 when there

@@ -200,7 +200,7 @@ impl Controller {
         } else if let Some((name, row)) = STOPS.row(key, kv) {
             self.update_object(name, |object| object.stops = row.readable().unwrap_or_default());
         } else if let Some((replica, row)) = LOCATIONS.row(key, kv) {
-            self.apply_location(&replica, row, revision);
+            self.apply_location(&replica, row);
         } else if let Some(object) = OBJECTS.parse(key) {
             self.note_change(&object.group, &object.name);
             self.apply_object(object, kv);
@@ -375,11 +375,6 @@ impl Controller {
                 }
                 // Rollouts depend only on whether nodes are reachable, not on their statuses.
                 if !NODES.contains(key) {
-                    // An image-declared volume stops pinning its replica once the node is removed.
-                    let bound = self.objects.iter().filter(|(_, it)| it.has_image_volume_on(id));
-                    for object in bound.map(|(object, _)| object.clone()).collect::<Vec<_>>() {
-                        self.mark(object, Scope::Placement);
-                    }
                     let rolling = self.objects.iter().filter(|(_, it)| it.is_rolling);
                     for object in rolling.map(|(object, _)| object.clone()).collect::<Vec<_>>() {
                         self.mark(object, Scope::Rollout);
@@ -495,12 +490,7 @@ impl Controller {
         }
     }
 
-    fn apply_location(
-        &mut self,
-        replica: &ReplicaKey,
-        row: Row<ReplicaVolumes>,
-        revision: Revision,
-    ) {
+    fn apply_location(&mut self, replica: &ReplicaKey, row: Row<ReplicaVolumes>) {
         let name = (replica.group.clone(), replica.name.clone());
         let object = self.objects.entry(name.clone()).or_default();
         let before = object.locations.get(&replica.index);
@@ -508,14 +498,12 @@ impl Controller {
             Row::Present(volumes) => {
                 self.volumes.set_record(replica, before, Some(&volumes));
                 object.locations.insert(replica.index, volumes);
-                object.location_revisions.insert(replica.index, revision);
             }
             // Keep the replica pinned to its last known location.
             Row::Unreadable(_) => {}
             Row::Deleted => {
                 self.volumes.set_record(replica, before, None);
                 object.locations.remove(&replica.index);
-                object.location_revisions.remove(&replica.index);
             }
         }
         if object.is_gone() {

@@ -1,16 +1,13 @@
 //! Turns changes into assignment and rollout writes.
 
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{
-    Assignment, Availability, Event, Kind, ObjectKey, Reason, ReplicaKey, ReplicaVolumes,
-    RolloutState, VolumeSearch,
+    Assignment, Availability, Event, Kind, ObjectKey, Reason, ReplicaKey, RolloutState,
+    VolumeSearch,
 };
-use smr_reconcile::{has_named_volumes, has_read_volumes, without_abandoned_volumes};
+use smr_reconcile::{has_named_volumes, has_read_volumes};
 use smr_scheduler::Replica;
 
 use crate::{
@@ -609,18 +606,6 @@ impl Controller {
                 let key = ObjectKey::new(Kind::Containers, &name.0, replica.generated_name());
                 batch.event(&name.0, &name.1, event(&self.name, now, "assigned", key, message));
             }
-            if let Some(to) = after.node
-                && let Some(known) = object.locations.get(&index)
-                && let Cow::Owned(kept) = without_abandoned_volumes(known, |node| {
-                    node != to && self.nodes.is_removed(node)
-                })
-            {
-                let stored_at = object.location_revisions.get(&index).copied().unwrap_or_default();
-                batch.put_location(&replica, &kept, stored_at);
-                let message = abandoned_volumes_message(known, &kept, &self.nodes, to);
-                let key = ObjectKey::new(Kind::Containers, &name.0, replica.generated_name());
-                batch.event(&name.0, &name.1, event(&self.name, now, "volume_left", key, message));
-            }
             batch.put(&replica, &after, stored_at);
             object.written.insert(index, Some(after));
             writes += 1;
@@ -651,24 +636,6 @@ fn move_reason(nodes: &Nodes, from: u64, changed: bool, why: &str) -> String {
         Some(_) if changed => "because the definition changed".to_owned(),
         Some(node) => format!("because {} is no longer eligible", node.name),
     }
-}
-
-/// Describes the image-declared volumes that a replica loses because its node was removed.
-fn abandoned_volumes_message(
-    known: &ReplicaVolumes,
-    kept: &ReplicaVolumes,
-    nodes: &Nodes,
-    to: u64,
-) -> String {
-    let left: Vec<_> = known.volumes.iter().filter(|it| !kept.volumes.contains(it)).collect();
-    let paths: Vec<String> = left.iter().map(|it| format!("`{}`", it.mount_point)).collect();
-    let from = left.first().map(|it| nodes.name_of(it.node)).unwrap_or_default();
-    format!(
-        "starting on {} with an empty volume at {}, which is declared only by the image; the previous data remains on \
-         {from}",
-        nodes.name_of(to),
-        paths.join(", ")
-    )
 }
 
 /// Returns the event type for a rollout state entered by the leader.

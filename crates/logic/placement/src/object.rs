@@ -8,11 +8,11 @@ use std::{
 use jiff::Timestamp;
 use smr_model::{
     Assignment, Definition, GenerationStatus, GoDuration, Reason, ReasonCode, ReplicaState,
-    ReplicaStatus, ReplicaVolumes, Rollout, Spec, StoppedReplicas, VolumeOrigin, VolumeSearch,
+    ReplicaStatus, ReplicaVolumes, Rollout, Spec, StoppedReplicas, VolumeSearch,
     is_in_place_change,
     spec::{ContainersSpec, FailureAction, Probe, UpdatePolicy},
 };
-use smr_reconcile::{data_on, has_named_volumes, shares_volumes, without_abandoned_volumes};
+use smr_reconcile::{data_on, has_named_volumes, shares_volumes};
 use smr_scheduler::{KeptContainer, Request, Workload};
 use smr_state::Revision;
 
@@ -75,8 +75,6 @@ pub(crate) struct Object {
     pub(crate) statuses: BTreeMap<u32, BTreeMap<u64, ObservedStatus>>,
     /// Volume locations by index.
     pub(crate) locations: BTreeMap<u32, ReplicaVolumes>,
-    /// Revisions of these records.
-    pub(crate) location_revisions: BTreeMap<u32, Revision>,
     /// Volume searches for unassigned replicas, by index.
     pub(crate) searches: BTreeMap<u32, VolumeSearch>,
     /// Volumes that replicas have not used yet, by index.
@@ -233,13 +231,12 @@ impl Object {
     pub(crate) fn data_on(&self, nodes: &Nodes, index: u32, generation: u64) -> Option<u64> {
         let definition = self.definition(generation)?;
         let known = self.locations.get(&index);
-        let known = known.map(|it| without_abandoned_volumes(it, |node| nodes.is_removed(node)));
         // Older versions wrote no location record, so fall back to the container's node. Skip this
         // if the replica is known not to have used its volumes: the container is then from a
         // previous definition or never started.
         let is_unused = !self.assigned_unused_volumes(nodes, index).is_empty();
         let container_on = || self.container_on(index, definition).filter(|_| !is_unused);
-        data_on(known.as_deref(), definition, container_on)
+        data_on(known, definition, container_on)
     }
 
     /// Returns whether a replica has paused its rollout, and is still not ready. Its previous container may serve, but
@@ -281,12 +278,6 @@ impl Object {
     pub(crate) fn may_add_replica_with_volumes(&self) -> bool {
         self.current().is_some_and(|current| current.replicas.is_none())
             && self.previous.values().flatten().any(|it| !it.is_equivalent)
-    }
-
-    /// Returns whether a replica has an image-declared volume on this node.
-    pub(crate) fn has_image_volume_on(&self, node: u64) -> bool {
-        let mut volumes = self.locations.values().flat_map(|it| &it.volumes);
-        volumes.any(|it| it.kind == VolumeOrigin::Image && it.node == node)
     }
 
     /// Returns the definition of a generation, or the current one if that generation is not kept.
@@ -515,6 +506,7 @@ impl ObservedStatus {
                 (
                     ReplicaState::DaemonFailure,
                     ReasonCode::EngineRefused
+                        | ReasonCode::EmptyStart
                         | ReasonCode::ImagePullFailed
                         | ReasonCode::ImageMissing
                 ) | (ReplicaState::DependsFailed, ReasonCode::DependencyFailed)

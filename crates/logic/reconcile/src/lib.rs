@@ -28,6 +28,7 @@ mod backup_target;
 mod container_details;
 mod dependencies;
 mod desired;
+mod empty_start;
 mod handover;
 mod health_output;
 mod objects;
@@ -54,6 +55,7 @@ pub use dependencies::{
     starting_dependencies,
 };
 pub use desired::{Desired, ReplicaView};
+pub use empty_start::{Start, paths_overlap};
 pub use handover::{
     OtherNode, RemoteStatus, ReplicaRole, handover, handover_order, has_container, replacement_mode,
 };
@@ -80,7 +82,7 @@ pub use volume_names::{
 pub use volumes::{
     MovableMounts, VolumeLocations, VolumeSettings, changed_mount_point, data_on,
     displaced_volumes, image_volume, is_mounted_by, is_same_service, pinning_volume,
-    pinning_volumes, service_image_volume, service_of, shares_volumes, without_abandoned_volumes,
+    pinning_volumes, service_image_volume, service_of, shares_volumes,
 };
 pub use writable_copies::mark_writable_copies;
-pub use writers::{Hold, Writer, hold_name, written_sources};
+pub use writers::{Hold, SHARED_LABEL, Writer, hold_name, written_sources};

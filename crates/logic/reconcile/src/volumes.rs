@@ -4,7 +4,7 @@
 //! A node therefore claims the volumes before it starts a container with them, and the replica then
 //! starts only on that node.
 
-use std::{borrow::Cow, collections::BTreeMap, path::Path};
+use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use smr_model::{
@@ -14,7 +14,11 @@ use smr_model::{
     spec::{ContainersSpec, Placement, Strategy, Volume, VolumeType},
 };
 
-use crate::{observed_container::ObservedContainer, role::Role};
+use crate::{
+    empty_start::{is_anonymous, is_of_former_service, paths_overlap},
+    observed_container::ObservedContainer,
+    role::Role,
+};
 
 /// Settings of a volume that are not part of its mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -127,7 +131,7 @@ pub(crate) fn is_left_to_image(
 }
 
 /// Returns what a recorded volume means for a move, or `None` if the definition does not use it.
-fn mobility(known: &LocatedVolume, definition: &Definition) -> Option<Mobility> {
+pub(crate) fn mobility(known: &LocatedVolume, definition: &Definition) -> Option<Mobility> {
     let Spec::Containers(spec, init) = &definition.spec else { return None };
     let (path, init) = (known.mount_point.as_str(), init.as_deref());
     let is_of_image = known.kind == VolumeOrigin::Image && is_left_to_image(path, spec, init);
@@ -177,21 +181,14 @@ pub fn displaced_volumes<'v>(
     definition: &Definition,
 ) -> Vec<&'v LocatedVolume> {
     let Spec::Containers(spec, _) = &definition.spec else { return Vec::new() };
-    let path = Path::new(&new.mount_point);
-    let is_asked_for = new.kind != VolumeOrigin::Image
-        || spec.engine.anonymous_volumes.iter().any(|it| is_same_path(it, &new.mount_point));
+    let is_asked_for = new.kind != VolumeOrigin::Image || is_anonymous(spec, new);
 
     let is_displaced = |old: &&LocatedVolume| {
-        let overlaps =
-            path.starts_with(&old.mount_point) || Path::new(&old.mount_point).starts_with(path);
         let is_mounted = mobility(old, definition).is_some();
-        // A Swarm service that is created again is meant to start fresh.
-        let is_of_former_service = new.kind == VolumeOrigin::Image
-            && !service_of(&new.source).is_empty()
-            && old.kind == VolumeOrigin::Volume
-            && !service_of(&old.source).is_empty();
-
-        old.since < new.since && overlaps && !(is_mounted && is_asked_for) && !is_of_former_service
+        old.since < new.since
+            && paths_overlap(old, new)
+            && !(is_mounted && is_asked_for)
+            && !is_of_former_service(old, new)
     };
     known.volumes.iter().filter(is_displaced).collect()
 }
@@ -205,24 +202,6 @@ pub fn changed_mount_point<'d>(
     let mounts = || declared(spec, init.as_deref()).filter(|it| is_record_of(known, it));
     let has_changed = mounts().all(|it| !is_same_path(&it.mount_point, &known.mount_point));
     mounts().next().filter(|_| has_changed).map(|it| it.mount_point.as_str())
-}
-
-/// Drops the image-declared volumes of removed nodes. The definition does not ask for such a
-/// volume, so the replica starts elsewhere with an empty one, unless a copy or backup has its data.
-pub fn without_abandoned_volumes(
-    known: &ReplicaVolumes,
-    is_removed: impl Fn(u64) -> bool,
-) -> Cow<'_, ReplicaVolumes> {
-    let is_abandoned = |volume: &LocatedVolume| {
-        volume.kind == VolumeOrigin::Image
-            && !volume.facts.is_recoverable
-            && is_removed(volume.node)
-    };
-    if !known.volumes.iter().any(is_abandoned) {
-        return Cow::Borrowed(known);
-    }
-    let kept = known.volumes.iter().filter(|volume| !is_abandoned(volume));
-    Cow::Owned(ReplicaVolumes { volumes: kept.cloned().collect() })
 }
 
 /// Returns the node that has a replica's data, if the definition pins the replica to it. Without a

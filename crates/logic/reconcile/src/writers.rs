@@ -33,9 +33,17 @@ pub fn hold_name(group: &str, other: &ObjectKey) -> String {
     }
 }
 
-/// The container label that stands for `shared: true` in a stack file.
-const SHARED_LABEL: &str = "io.smr.shared-volumes";
+/// The container label that stands for `shared: true` in a Compose or stack file.
+pub const SHARED_LABEL: &str = "io.smr.shared-volumes";
 pub(crate) use smr_model::STACK_LABEL;
+
+fn is_labelled(spec: &ContainersSpec) -> bool {
+    spec.labels.get(SHARED_LABEL).is_some_and(|it| it == "true")
+}
+
+fn is_socket(path: &str) -> bool {
+    std::path::Path::new(path).extension().is_some_and(|it| it == "sock")
+}
 
 /// The volumes and host directories that an object writes to.
 pub struct Writer<'a> {
@@ -87,8 +95,6 @@ impl<'a> Writer<'a> {
     /// Returns the sources that both write to without the user having allowed it.
     pub fn conflicts<'s>(&'s self, other: &'s Self) -> impl Iterator<Item = &'s str> {
         let (one, two) = (self.spec, other.spec);
-        let is_labelled =
-            |it: &ContainersSpec| it.labels.get(SHARED_LABEL).is_some_and(|it| it == "true");
         // `stack deploy` sends each service on its own, so what it omits is unknown. Only a service
         // that runs the same process as another one looks like a rename.
         let is_candidate = !self.is_service()
@@ -102,8 +108,33 @@ impl<'a> Writer<'a> {
             let is_data = mount.kind == VolumeType::Volume
                 || (one.image == two.image
                     && mount.mount_point == theirs.mount_point
-                    && std::path::Path::new(source).extension().is_none_or(|it| it != "sock"));
+                    && !is_socket(source));
             (is_checked && is_data).then_some(source.as_str())
+        })
+    }
+
+    /// Returns the position and path of a host directory that both write to at the same mount point, if
+    /// `other` is the same service of the same file under another project name, and sharing is not allowed.
+    pub fn directory_of_twin(&self, other: &Self) -> Option<(usize, &str)> {
+        // The image of a build is named after its project.
+        let image = |it: &Self| {
+            let prefix = format!("{}-", it.definition.meta.group);
+            let image = it.spec.image.replace('_', "-");
+            image.strip_prefix(&prefix).map_or_else(|| image.clone(), str::to_owned)
+        };
+        let is_twin = self.definition.meta.name == other.definition.meta.name
+            && (self.spec.image == other.spec.image || image(self) == image(other));
+        if !is_twin || is_labelled(self.spec) || is_labelled(other.spec) {
+            return None;
+        }
+
+        self.mounts.iter().find_map(|(path, mount)| {
+            let is_data = mount.kind == VolumeType::Bind
+                && mount.may_hold_data()
+                && !path.starts_with("/dev/")
+                && !is_socket(path);
+            other.mounts.get(path).filter(|it| is_data && it.mount_point == mount.mount_point)?;
+            Some((self.spec.volumes.iter().position(|it| it == *mount)?, path.as_str()))
         })
     }
 

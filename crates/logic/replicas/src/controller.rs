@@ -216,6 +216,7 @@ impl<R: Records> Controller<R> {
                         self.dirty.insert(replica);
                     }
                     Effect::Located(replica) => {
+                        self.state.retry_empty_start(&replica);
                         if self.state.note_restore(&replica) {
                             self.dirty.extend(self.state.entries.keys().cloned());
                         }
@@ -310,8 +311,9 @@ impl<R: Records> Controller<R> {
         if let Outcome::Failed(problem) = &mut outcome {
             // The probe has masked a check's output, which it had to do before shortening it.
             // The refusal of a start quotes only records, and a mask would garble its commands.
-            let quotes_records = problem.code == ReasonCode::VolumeMissing
-                && problem.kind == ActionErrorKind::Refused;
+            let quotes_records =
+                matches!(problem.code, ReasonCode::VolumeMissing | ReasonCode::EmptyStart)
+                    && problem.kind == ActionErrorKind::Refused;
             if problem.code != ReasonCode::Unhealthy && !quotes_records {
                 problem.message = self.masked(key, &problem.message);
             }

@@ -281,6 +281,21 @@ impl<R: Records> NodeState<R> {
             .collect()
     }
 
+    /// Ends the backoff of a replica that may not start empty, because a user may have forgotten its data.
+    pub(crate) fn retry_empty_start(&mut self, key: &ReplicaKey) {
+        let Some(replica) = self.entries.get_mut(key).map(|entry| &mut entry.replica) else {
+            return;
+        };
+        if replica
+            .status
+            .reason
+            .as_ref()
+            .is_some_and(|it| it.code == smr_model::ReasonCode::EmptyStart)
+        {
+            replica.reset_backoff();
+        }
+    }
+
     /// Invalidates the renderings that used `object`.
     pub(crate) fn forget_renderings(&mut self, object: &ObjectKey) {
         for entry in self.entries.values_mut() {

@@ -102,10 +102,10 @@ pub struct VolumeFacts {
     /// Whether a restore has yet to fill it. Until then, nothing starts on it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_incoming: bool,
-    /// For a volume of the image: whether it has a copy or a backup. It then keeps its pin when its
-    /// node is removed, so that the replica does not start empty.
+    /// Whether the image may always have declared a volume above or below it. Otherwise the replica has
+    /// run without one, and an image that brings one has moved its data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_recoverable: bool,
+    pub may_be_nested: bool,
     /// Whether it was empty when it took the place of a volume with the replica's data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_empty_start: bool,
@@ -120,7 +120,7 @@ impl VolumeFacts {
         is_converted: false,
         is_held: false,
         is_incoming: false,
-        is_recoverable: false,
+        may_be_nested: true,
         is_empty_start: false,
     };
 

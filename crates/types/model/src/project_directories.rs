@@ -41,6 +41,9 @@ pub struct DirectoryMount {
     /// The patterns of the `.gitignore` files above it, in order, rewritten to begin at it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ignored: Vec<String>,
+    /// Whether it has files on the machine that converted the project.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_files: bool,
 }
 
 /// Older nodes refuse unknown fields in a definition, and a URL is too short for a large project.

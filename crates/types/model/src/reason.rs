@@ -172,7 +172,7 @@ reason_codes! {
     BackupsShared: Data,
     /// Its directory was deleted, and it runs without the files.
     DirectoryDeleted: Data,
-    /// It has started on an empty volume in the place of its data.
+    /// It would start, or has started, on an empty volume in the place of its data.
     EmptyStart: Data,
 
     // ---- Images and the engine

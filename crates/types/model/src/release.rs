@@ -238,9 +238,12 @@ impl ReplicaStatus {
             ReplicaState::Failed | ReplicaState::Backoff => true,
             ReplicaState::Running => self.is_not_listening() && self.has_unconfirmed_route(),
             ReplicaState::DaemonFailure => self.reason.as_ref().is_some_and(|reason| {
-                // Other faults of a node may pass, but this one needs a change of its setup.
+                // Other faults of a node may pass, but these need a change of its setup or a user's word.
                 reason.code.blame() == Blame::Definition
-                    || reason.code == ReasonCode::SecretsUnavailable
+                    || matches!(
+                        reason.code,
+                        ReasonCode::SecretsUnavailable | ReasonCode::EmptyStart
+                    )
             }),
             _ => false,
         }

@@ -245,8 +245,8 @@ pub struct DeleteQuery {
     /// refused if another one has its group.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub projects: String,
-    /// Also delete the volumes that only the images of these `containers` objects declare, with
-    /// their data. The objects may have been deleted before.
+    /// Also delete the `volume` objects among the documents, and the volumes that only the images of these
+    /// `containers` objects declare, with their data. The objects may have been deleted before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub volumes: bool,
 }
@@ -261,6 +261,9 @@ pub struct DeleteResponse {
     /// Objects of the request that did not exist.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<ObjectKey>,
+    /// The `volume` objects among the documents that stay with their data, because `volumes` was not set.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<ObjectKey>,
     /// Warnings, for example that an owner will recreate an object.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,

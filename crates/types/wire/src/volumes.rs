@@ -101,6 +101,9 @@ pub struct VolumeView {
     /// What is wrong with its data or its backups, and the ways out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<smr_model::Reason>,
+    /// Whether its replica runs only on this node, and waits if the node is gone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pins: bool,
 }
 
 /// Body of `POST` [`crate::routes::VOLUMES`].

@@ -61,6 +61,10 @@ impl Control {
         let mut membership = self.plan_membership(request, &projects, &all, &data)?;
         let leaving = self.select_orphans(attempt, &projects, &all, &mut response)?;
 
+        let is_active = |key: &&ObjectKey| !request.compose.inactive.contains(&key.name);
+        let omitted = response.left.iter().filter(is_active).chain(&leaving).collect();
+        self.check_renames(&definitions, &omitted)?;
+
         let mut holds = Vec::new();
         // Other sources apply only what has changed, so they omit nothing by that.
         if actor.role != Role::Node || request.orphans != OrphanPolicy::Report {

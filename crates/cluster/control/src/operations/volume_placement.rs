@@ -177,7 +177,7 @@ impl Control {
                 node: member.id,
                 since: now(),
                 is_discarded: false,
-                facts: smr_model::VolumeFacts::default(),
+                facts: smr_model::VolumeFacts { may_be_nested: true, ..Default::default() },
             };
             volumes.volumes.push(placed.clone());
             found.push((replica.clone(), volumes, placed));

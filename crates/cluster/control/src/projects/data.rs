@@ -11,6 +11,7 @@ use smr_model::{
 };
 use smr_wire::{DeleteResponse, ErrorDetail, Warning};
 
+use super::left_data::check_added_replicas;
 use crate::{Actor, Control, Error, ObjectSnapshot, documents::Documents, take_overs::TakenOver};
 
 /// The result of [`Control::fit_to_data`].
@@ -156,16 +157,26 @@ impl Control {
                 let details = reused.refusals.into_iter().map(detail).collect();
                 return Err(Error::Invalid { details });
             }
+            self.require_directory_nodes(
+                definitions,
+                &mounts,
+                &reused.directories,
+                &project.locations,
+            )?;
+
             let remote = remote_volumes(&project, definitions);
             let own = definitions.iter_mut().filter(|it| it.meta.group == group && has_mounts(it));
             for Definition { meta, spec, .. } in own.filter(|it| is_service(&it.key())) {
                 let Spec::Containers(spec, _) = spec else { continue };
                 let stored = project.services.get(&*meta.name).map(|(it, _)| *it);
                 let mut resolved = spec.clone();
-                self.resolve_port_modes(&mut resolved, stored)?;
+                self.resolve_port_modes(&group, &mut resolved, stored)?;
                 // Replicas on one node can each get a port of a range.
                 let has_host_ports = smr_model::port_ranges(&resolved.ports)
                     .any(|(port, range)| !port.is_ingress() && range.fixed_host().is_some());
+                if has_host_ports {
+                    check_added_replicas(&format!("{group}/{}", meta.name), spec, stored, &remote)?;
+                }
                 reused.warnings.extend(project.share_volumes(
                     &meta.name,
                     spec,

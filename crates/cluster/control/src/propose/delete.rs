@@ -49,7 +49,7 @@ impl Deleted {
     /// Converts to the API response.
     pub(crate) fn response(self) -> DeleteResponse {
         let Self { revision, deleted, missing, warnings } = self;
-        DeleteResponse { revision, deleted, missing, warnings }
+        DeleteResponse { revision, deleted, missing, kept: Vec::new(), warnings }
     }
 }
 

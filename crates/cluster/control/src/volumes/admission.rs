@@ -2,22 +2,78 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_keyspace::{DIRECTORIES, HOLDS, LOCATIONS, OBJECTS, service_of};
-use smr_model::{Definition, DirectorySource, Kind, ObjectKey, ReplicaKey, Spec};
+use smr_keyspace::{DIRECTORIES, HOLDS, INVENTORIES, LOCATIONS, OBJECTS, service_of};
+use smr_model::{Definition, DirectorySource, Kind, MadeState, ObjectKey, ReplicaKey, Spec};
 use smr_reconcile::{DeployFacts, Hold, Writer, deploy_notes, hold_name, is_in_stack};
+use smr_scheduler::{Cluster, Workload};
 use smr_wire::Warning;
 
-use crate::{Control, Error, steps::Step};
+use crate::{ApplyRequest, Control, Error, steps::Step};
 
 impl Control {
     /// Checks the volumes of an apply before it is stored, and returns its warnings.
-    pub(crate) fn admit_volumes(&self, definitions: &[Definition]) -> Result<Vec<Warning>, Error> {
+    pub(crate) fn admit_volumes(
+        &self,
+        apply: &ApplyRequest,
+        definitions: &[Definition],
+    ) -> Result<Vec<Warning>, Error> {
         let mut warnings = self.pin_warnings(definitions, &[])?;
         for definition in definitions {
             warnings.extend(self.check_engine_name(definition)?);
+            if apply.is_from_files {
+                self.check_backup_target(definition, definitions)?;
+            }
             warnings.extend(self.backup_warning(definition, definitions)?);
         }
         Ok(warnings)
+    }
+
+    /// Returns the members that the constraints of a service allow, whatever their state.
+    pub(crate) fn allowed_nodes(&self, definition: &Definition) -> Result<BTreeSet<u64>, Error> {
+        let mut allowed: BTreeSet<u64> = self.node_names()?.into_keys().collect();
+        let Definition { meta, spec: Spec::Containers(spec, _), .. } = definition else {
+            return Ok(allowed);
+        };
+
+        let workload = Workload::new(&meta.group, &meta.name, &meta.labels, self.node_id(), spec);
+        let cluster =
+            Cluster { now: self.now(), nodes: self.scheduler_nodes()?, workloads: vec![workload] };
+        let first = ReplicaKey::new(&meta.group, &meta.name, 1);
+        for node in smr_scheduler::explain(&cluster, &first).iter().flat_map(|it| &it.nodes) {
+            if node.refused.iter().any(|it| it.filter == "constraint") {
+                allowed.remove(&node.id);
+            }
+        }
+        Ok(allowed)
+    }
+
+    /// Refuses a new backup to a target that does not exist. A sync only warns, because another
+    /// repository may be about to bring the target.
+    fn check_backup_target(
+        &self,
+        service: &Definition,
+        applied: &[Definition],
+    ) -> Result<(), Error> {
+        let target_of = |definition: &Definition| match &definition.spec {
+            Spec::Containers(spec, _) => spec.backup_target(),
+            _ => None,
+        };
+        let Some(target) = target_of(service) else { return Ok(()) };
+        let stored = self.stored_object(&service.key()).ok().flatten();
+        if stored.and_then(|it| target_of(&it.definition)).as_ref() == Some(&target)
+            || applied.iter().any(|it| it.key() == target)
+            || self.has_row(&OBJECTS.key(&target))?
+        {
+            return Ok(());
+        }
+
+        let message = format!("`{}` does not exist, so every backup would fail", target.short());
+        Err(Error::invalid(
+            &service.key(),
+            "spec.backup.to",
+            message,
+            "apply the target first, or correct `to`",
+        ))
     }
 
     /// Warns of backups that would fail tonight, when nobody looks.
@@ -81,13 +137,7 @@ impl Control {
         let stored = self.stored_object(&key).ok().flatten();
         if let Some(Spec::Volume(before)) = stored.as_ref().map(|it| &it.definition.spec) {
             let before = before.name_on_engine(&key.group, bare);
-            if before != name
-                && self
-                    .replica_volumes()?
-                    .values()
-                    .flat_map(|it| &it.volumes)
-                    .any(|it| it.source == before)
-            {
+            if before != name && self.exists_on_a_node(&before)? {
                 let message = format!(
                     "changing its Docker name from `{before}` to `{name}` would delete `{before}` with its data"
                 );
@@ -112,6 +162,54 @@ impl Control {
             key.short()
         );
         Ok(Some(Warning { message }))
+    }
+
+    /// Returns whether a node has a volume, also one that no replica has written to.
+    fn exists_on_a_node(&self, name: &str) -> Result<bool, Error> {
+        let (records, lists) = (self.replica_volumes()?, self.node_volumes()?);
+        Ok(records.values().flat_map(|it| &it.volumes).any(|it| it.source == name)
+            || lists.values().any(|it| it.volumes.contains_key(name) || it.shared.contains(name)))
+    }
+
+    /// Refuses another driver or other options for a volume that exists. Docker cannot change those, so
+    /// the data would go on being written where it was.
+    pub(crate) fn check_volume_change(
+        &self,
+        wanted: &Definition,
+        stored: Option<&Definition>,
+    ) -> Result<(), Error> {
+        let (Spec::Volume(new), Some(Spec::Volume(old))) =
+            (&wanted.spec, stored.map(|it| &it.spec))
+        else {
+            return Ok(());
+        };
+        let key = wanted.key();
+        let name = new.name_on_engine(&key.group, &key.name);
+        let driver = |driver: &str| if driver.is_empty() { "local" } else { driver }.to_owned();
+        let has_same_driver = driver(&new.driver) == driver(&old.driver);
+        if name != old.name_on_engine(&key.group, &key.name)
+            || (has_same_driver && new.driver_opts == old.driver_opts)
+        {
+            return Ok(());
+        }
+
+        // An object that differs from its volume may be about to be corrected.
+        let inventories = self.rows(&INVENTORIES)?;
+        let is_wrong = |state| matches!(state, MadeState::Differs | MadeState::Failed);
+        if !self.exists_on_a_node(&name)?
+            || inventories.values().any(|it| is_wrong(it.state_of(&key, 0).0))
+        {
+            return Ok(());
+        }
+        let message =
+            format!("Docker cannot change the driver or options of the existing volume `{name}`");
+        let hint = format!(
+            "declare it under another name, or remove it and its services first with `smrctl remove {}`, which \
+             deletes the data that Docker keeps in it",
+            key.short()
+        );
+        let field = if has_same_driver { "spec.driver_opts" } else { "spec.driver" };
+        Err(Error::invalid(&key, field, message, hint))
     }
 
     /// Makes each definition wait that starts to write to the volume of a running object

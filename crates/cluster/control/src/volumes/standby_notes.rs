@@ -1,7 +1,6 @@
 //! Warns at an apply where the cluster cannot give a standby what its definition suggests.
 
-use smr_model::{Definition, NodeRole, ReplicaKey, Spec};
-use smr_scheduler::{Cluster, Workload};
+use smr_model::{Definition, NodeRole, Spec};
 
 use crate::{Control, Error};
 
@@ -22,18 +21,9 @@ impl Control {
                  nothing fails over"
             ));
         }
-        let workload = Workload::new(&meta.group, &meta.name, &meta.labels, self.node_id(), spec)
-            .withholding(spec.backup_target().filter(|it| !self.allows_workers(it)));
-        let cluster =
-            Cluster { now: self.now(), nodes: self.scheduler_nodes()?, workloads: vec![workload] };
-        let verdicts =
-            smr_scheduler::explain(&cluster, &ReplicaKey::new(&meta.group, &meta.name, 1));
         let mut allowed = members;
-        for node in verdicts.iter().flat_map(|it| &it.nodes) {
-            if node.refused.iter().any(|it| it.filter == "constraint") {
-                allowed.retain(|member| member.id != node.id);
-            }
-        }
+        let ids = self.allowed_nodes(definition)?;
+        allowed.retain(|member| ids.contains(&member.id));
         let is_named =
             |it: &smr_model::Member| it.name == standby.node || it.id.to_string() == standby.node;
         if allowed.len() < 2 || !(standby.node.is_empty() || allowed.iter().any(is_named)) {

@@ -15,7 +15,7 @@ fn at() -> jiff::Timestamp {
 }
 
 /// Adds a member with 4 CPUs and the given memory.
-async fn node(it: &Control, id: u64, memory: u64) {
+pub(crate) async fn node(it: &Control, id: u64, memory: u64) {
     let member = Member {
         restricted: false,
         id,

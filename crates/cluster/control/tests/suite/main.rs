@@ -15,6 +15,7 @@ mod keys;
 mod members;
 mod networks;
 mod objects;
+mod project_data;
 mod project_names;
 mod quorum;
 mod reflector;

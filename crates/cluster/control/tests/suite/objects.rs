@@ -394,11 +394,12 @@ async fn volumes_and_networks_stay_while_containers_use_them() {
             let user = format!("`{kind}/g/{name}` is used by `containers/{group}/web`");
             assert_eq!(error.to_string(), user);
         }
-        let error = it.remove(STORAGE, "s.yaml", &kim()).await.unwrap_err().to_string();
+        let error =
+            it.remove_with_volumes(STORAGE, "s.yaml", &kim()).await.unwrap_err().to_string();
         assert!(error.contains("volume/g/dv") && error.contains("network/g/net"), "{error}");
         assert_eq!(it.revision(), before, "nothing was deleted");
         // Deleting them together with their user works in any order.
-        assert_eq!(it.remove(&pack, "p.yaml", &kim()).await.unwrap().deleted.len(), 3);
+        assert_eq!(it.remove_with_volumes(&pack, "p.yaml", &kim()).await.unwrap().deleted.len(), 3);
     }
 }
 
@@ -413,7 +414,7 @@ async fn an_apparent_reference_does_not_block_removal() {
     let users = (user + &bind).replace("name: net", "name: elsewhere");
     let body = STORAGE.to_owned() + nearer + &users;
     it.apply(&body, "p.yaml", false, &kim()).await.unwrap();
-    it.remove(STORAGE, "s.yaml", &kim()).await.unwrap();
+    it.remove_with_volumes(STORAGE, "s.yaml", &kim()).await.unwrap();
     let nearer = it.delete(&key(Kind::Volume, "g-dv"), None, &kim()).await.unwrap_err();
     assert_eq!(nearer.code(), Code::Conflict);
     it.delete(&key(Kind::Containers, "web"), None, &kim()).await.unwrap();

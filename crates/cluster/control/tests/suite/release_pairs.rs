@@ -58,7 +58,9 @@ fn written(field: &str) -> Vec<Value> {
         "configurations" | "networks" => each(&|it| json!([{"group": "g", "name": it}])),
         // These services do not exist, and a rollback that requires one is refused.
         "dependencies" => each(&|it| json!([{"group": "g", "name": it, "required": false}])),
-        "volumes" => each(&|it| json!([{"type": "volume", "name": it, "mountPoint": "/data"}])),
+        "volumes" => each(
+            &|it| json!([{"type": "volume", "name": it, "mountPoint": "/data", "movable": true}]),
+        ),
         "ports" => vec![
             json!([{"container": "80", "host": "8080"}]),
             json!([{"container": "80", "host": "8081"}]),

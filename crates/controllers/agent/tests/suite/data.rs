@@ -215,3 +215,25 @@ async fn an_earlier_generation_gets_its_own_copy_of_a_mounted_file() {
     let spec = until_generation(1).await;
     assert_eq!((spec.originals.len(), spec.files[0].content.as_str()), (0, "one"));
 }
+
+#[tokio::test]
+async fn an_image_that_moves_its_volume_replaces_nothing_until_the_data_is_forgotten() {
+    let node = Node::start().await;
+    node.engine.declare_volumes("web:1", &["/data"]);
+    node.engine.declare_volumes("web:2", &["/data/18"]);
+    node.apply(&containers("db", "1", 1, DATA)).await;
+    node.until_running(&["shop-db-1"]).await;
+    let first = node.engine.inspect("shop-db-1").await.unwrap().unwrap().id;
+
+    node.apply(&containers("db", "2", 1, DATA)).await;
+    node.until("the release is refused", |all| {
+        let db = &all["shop-db-1"];
+        db.has_failed() && db.reason.as_ref().is_some_and(|it| it.code == ReasonCode::EmptyStart)
+    })
+    .await;
+    assert!(node.engine.inspect(&first).await.unwrap().unwrap().is_running());
+
+    node.control.forget_volumes("shop", "db", None, &kim()).await.unwrap();
+    node.until_running(&["shop-db-1"]).await;
+    assert_eq!(mounted(&node), ["data", "shop-db-1.data_18"]);
+}

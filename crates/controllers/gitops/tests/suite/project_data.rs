@@ -270,7 +270,7 @@ async fn replacing_the_source_of_a_mount_with_data_is_reported_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn renaming_a_service_with_an_anonymous_volume_is_reported() {
+async fn renaming_a_service_with_an_anonymous_volume_is_refused() {
     let Some(it) = Fixture::new().await else { return };
     let (project, text) = (Project::new(&it, "shop"), DB.replace("./data:", ""));
     project.apply(Way::Laptop, &text).await.unwrap();
@@ -283,8 +283,8 @@ async fn renaming_a_service_with_an_anonymous_volume_is_reported() {
     }]});
     let row = LOCATIONS.key(ReplicaKey::new("shop", "db", 1));
     it.control.write(vec![row.put(&serde_json::from_value(located).unwrap())]).await.unwrap();
-    let said = project.apply(Way::Laptop, &text.replace("db:", "web:")).await.unwrap();
-    assert!(said.contains("stays in `shop-db-data-1`"), "{said}");
+    let said = project.apply(Way::Laptop, &text.replace("db:", "web:")).await.unwrap_err();
+    assert!(said.contains("the volume `shop-db-data-1` is named after"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

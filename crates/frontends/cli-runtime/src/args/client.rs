@@ -281,7 +281,7 @@ pub struct RemoveArgs {
     /// Do not ask for confirmation before a hand-back, or before removing a `gitops` object with its application
     #[arg(long, short = 'y')]
     pub yes: bool,
-    /// Also delete the volumes of Compose files and those that images declare, with their data
+    /// Also delete the volumes that the files define and those that images declare, with their data
     #[arg(long)]
     pub volumes: bool,
     /// Wait until all their containers are removed
@@ -520,7 +520,7 @@ pub struct ExecArgs {
     /// Command as a single string, split into words like in a shell
     #[arg(short, long = "command", alias = "c", value_name = "COMMAND", conflicts_with = "words")]
     pub command: Option<String>,
-    /// Attach standard input, and allocate a terminal when run from one
+    /// Attach a terminal as standard input; a pipe or file is always forwarded
     #[arg(short = 'i', long = "it", visible_alias = "interactive")]
     pub interactive: bool,
     /// Allocate a terminal; `-it` also attaches standard input

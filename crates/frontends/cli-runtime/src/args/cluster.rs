@@ -106,6 +106,9 @@ pub struct NodeRmArgs {
     /// Remove the node even if it is still responding
     #[arg(long, short)]
     pub force: bool,
+    /// Do not ask for confirmation if replicas have data on it
+    #[arg(long, short = 'y')]
+    pub yes: bool,
 }
 
 /// Commands of `cluster`.

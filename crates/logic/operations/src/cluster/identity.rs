@@ -7,7 +7,7 @@ use smr_model::{
     CopyState, DataJob, LocatedVolume, MASK, ReplicaKey, ReplicaVolumes, VolumeCopy, VolumeData,
     VolumeOrigin, VolumeScope, docker_names::is_container_key,
 };
-use smr_reconcile::changed_mount_point;
+use smr_reconcile::{changed_mount_point, paths_overlap};
 
 use super::recovery::arrival_text;
 use crate::{
@@ -48,6 +48,10 @@ impl Plan<'_> {
             {
                 volume.mount_point = path.to_owned();
             }
+            // The record of the image's volume may go, as when its service is removed while it is empty.
+            volume.facts.may_be_nested |= before.volumes.iter().any(|it| {
+                it.kind == VolumeOrigin::Image && !it.is_same(volume) && paths_overlap(it, volume)
+            });
             let source = &volume.source;
             let scope = volume.facts.scope;
             if scope == Some(VolumeScope::Shared)
@@ -64,7 +68,6 @@ impl Plan<'_> {
                 volume.kind == VolumeOrigin::Bind || scope == Some(VolumeScope::Delegated);
             data.has_copy = copies.iter().any(|stored| stored.is_of(replica, source, &data));
             data.has_backup |= last_backup > Some(volume.since);
-            volume.facts.is_recoverable = volume.kind == VolumeOrigin::Image && data.is_protected();
             if stored.as_ref() != Some(&data) && self.tracks_data()? {
                 changed.insert((volume.node, source.clone()), data);
             }

@@ -226,12 +226,6 @@ fn an_upgrade_adopts_a_standby_as_it_is() {
     keyspace.lead();
     keyspace.complete_run();
     assert_eq!(keyspace.range(VOLUME_DATA.query()).unwrap(), []);
-    let known = keyspace.plan(|plan| plan.read(&LOCATIONS.key(db(1))).unwrap().unwrap());
-    assert_eq!(
-        *smr_reconcile::without_abandoned_volumes(&known, |_| true),
-        known,
-        "`node rm` keeps the pin"
-    );
 
     let before = keyspace.plan(|plan| plan.copies().unwrap()).remove(0).copy;
     keyspace.has_older_member = false;
@@ -314,6 +308,24 @@ fn volumes_that_are_recorded_together_have_their_own_ids_and_follow_their_mounts
         assert_ne!(id("a"), id("b"));
         assert_eq!(plan.written_volumes(&db(1)).unwrap()[0].mount_point, "/b");
     });
+}
+
+#[test]
+fn a_volume_remembers_that_the_image_has_one_above_it() {
+    let mut keyspace = Keyspace::new(1, "");
+    let row = LOCATIONS.key(db(1));
+    let mut known = keyspace.plan(|plan| plan.read(&row).unwrap().unwrap());
+    known.volumes.push(smr_model::LocatedVolume {
+        kind: smr_model::VolumeOrigin::Image,
+        source: "root".to_owned(),
+        mount_point: "/".to_owned(),
+        ..known.volumes[0].clone()
+    });
+    assert!(!known.volumes[0].facts.may_be_nested);
+
+    keyspace.put(&row, &serde_json::to_value(known).unwrap());
+    keyspace.lead();
+    assert!(keyspace.plan(|plan| plan.read(&row).unwrap().unwrap()).volumes[0].facts.may_be_nested);
 }
 
 #[test]

@@ -281,6 +281,11 @@ impl<'a> Planner<'a> {
         if role == Role::Init {
             // The init container's image-declared volumes are removed with it.
             claims.retain(|claim| claim.volume.kind != VolumeOrigin::Image);
+        } else {
+            // This container shows all volumes of the image, and the leader marks those that are nested.
+            for claim in &mut claims {
+                claim.volume.facts.may_be_nested = false;
+            }
         }
         let has_claims = !claims.is_empty();
         if has_claims {
