@@ -166,7 +166,8 @@ fn a_laptop_takes_over_through_another_node_and_later_applies_keep_data_and_imag
     };
     let web = WEB.replace("busybox:latest", "app:1");
     let file = format!(
-        "services:\n  web: {{{web}, ports: ['8080:80'], volumes: ['./data:/data', 'named:/named']}}\nvolumes: {{named: {{}}}}\n"
+        "services:\n  web: {{{web}, ports: ['8080:80'], volumes: ['./data:/data', 'named:/named'], secrets: [key]}}\n\
+         volumes: {{named: {{}}}}\nsecrets: {{key: {{file: key}}}}\n"
     );
     let (fill, read) = (
         "for it in data own named; do echo $it >/$it/row; done",
@@ -174,6 +175,7 @@ fn a_laptop_takes_over_through_another_node_and_later_applies_keep_data_and_imag
     );
 
     server.write("shop", &file)?;
+    server.run("shop", "echo secret >key; chown 7 key; chmod 600 key")?;
     server.run(
         "shop",
         &format!(
@@ -185,6 +187,7 @@ fn a_laptop_takes_over_through_another_node_and_later_applies_keep_data_and_imag
 
     // The laptop's node has an outdated volume of the same name.
     laptop.write("shop", &file)?;
+    laptop.run("shop", "echo secret >key")?;
     laptop.run(
         ".",
         "docker run --rm -v shop_named:/named busybox:latest sh -c 'echo outdated >/named/row'",
@@ -197,10 +200,14 @@ fn a_laptop_takes_over_through_another_node_and_later_applies_keep_data_and_imag
         ),
     )?;
 
-    let printed = laptop.run("shop", "smrctl --home ../laptop apply . --take-over --timeout 2m")?;
-    assert!(printed.contains("port 8080 will answer on every node"), "{printed}");
+    laptop.run("shop", "smrctl --home ../laptop apply . --take-over --timeout 2m")?;
     assert_eq!(server.run(".", read)?, "data named own old");
-    laptop.until("curl -s 127.0.0.1:8080/row", "data")?;
+    server.until("curl -s 127.0.0.1:8080/row", "data")?;
+    assert_eq!(laptop.run(".", "curl -s -m 2 127.0.0.1:8080/row || echo closed")?, "closed");
+    assert_eq!(
+        server.run(".", "docker exec shop-web-1 stat -Lc '%a %u' /run/secrets/key")?,
+        "600 7"
+    );
 
     let again = laptop.run("shop", "smrctl --home ../laptop apply . --wait")?;
     assert!(again.contains("containers/shop/web: unchanged"), "{again}");

@@ -73,7 +73,15 @@ impl Control {
         }
         self.keep_old_images(&request, &mut digests)?;
 
+        let mut choosing_ports = self.services_choosing_ports(&request)?;
+        choosing_ports.retain(|_| !request.dry_run);
         let mut response = self.propose(request, digests, actor).await?;
+        for service in &choosing_ports {
+            // The problem then stays in `status`, and the next apply tries again.
+            if let Err(error) = self.record_chosen_ports(service).await {
+                tracing::warn!(%service, %error, "failed to record that its ports have a mode");
+            }
+        }
 
         if is_applied_here {
             warnings.extend(in_place_warnings(&response.results));

@@ -141,7 +141,7 @@ pub use smr_placement::{
     release::{RollbackCause, is_rollback_unstored},
 };
 pub use smr_scheduler::{platform_arch, runs_natively};
-pub use take_overs::TakingOver;
+pub use take_overs::{OpenedPorts, TakingOver};
 pub use update::Transaction;
 pub use volumes::ClaimError;
 pub use volumes::{put_or_delete as store_volumes, view as volume_view};

@@ -71,6 +71,25 @@ impl Control {
         (target, body): (&str, Option<&Value>),
         limit: Duration,
     ) -> Result<EngineAnswer, String> {
+        let (status, bytes) =
+            self.exchange_with_engine(node, request, (target, body), limit).await?;
+
+        // A pull answers with one value after the other, of which the last has its result.
+        let values = serde_json::Deserializer::from_slice(&bytes).into_iter::<Value>();
+        Ok(EngineAnswer { status, body: values.map_while(Result::ok).last().unwrap_or_default() })
+    }
+
+    /// Like [`ask_engine`](Self::ask_engine), for an answer that is not JSON.
+    ///
+    /// # Errors
+    /// Why there is no answer.
+    pub async fn exchange_with_engine(
+        &self,
+        node: u64,
+        request: http::request::Builder,
+        (target, body): (&str, Option<&Value>),
+        limit: Duration,
+    ) -> Result<(StatusCode, bytes::Bytes), String> {
         let engines =
             self.inner.engines.get().and_then(Weak::upgrade).ok_or("the node is stopping")?;
         let body = Full::from(body.map(Value::to_string).unwrap_or_default());
@@ -84,14 +103,7 @@ impl Control {
             let response = engines.send(node, &Actor::node(self.node_name()), request).await;
             let (head, body) = response.map_err(|error| error.message)?.into_parts();
             let bytes = crate::read_whole(body, MAX_ANSWER_BYTES).await;
-            let bytes = bytes.map_err(|error| error.to_string())?;
-
-            // A pull answers with one value after the other, of which the last has its result.
-            let values = serde_json::Deserializer::from_slice(&bytes).into_iter::<Value>();
-            Ok(EngineAnswer {
-                status: head.status,
-                body: values.map_while(Result::ok).last().unwrap_or_default(),
-            })
+            Ok((head.status, bytes.map_err(|error| error.to_string())?))
         };
         let timed_out = |_| format!("its engine has not answered within {} s", limit.as_secs());
         tokio::time::timeout(limit, exchange).await.map_err(timed_out)?
@@ -162,7 +174,7 @@ impl Control {
         let mut nodes = self.neighbours(false).await?;
         if let Some(taking_over) = &request.taking_over {
             for node in &mut nodes {
-                node.containers.retain(|container| !taking_over.record.stops(container));
+                node.containers.retain(|it| it.is_running && !taking_over.record.stops(it));
             }
         }
 
@@ -243,7 +255,7 @@ impl Control {
         let before: BTreeSet<_> = before.map(|binding| (binding.host, binding.protocol)).collect();
 
         let mut spec = spec.clone();
-        self.resolve_port_modes(&mut spec, stored)?;
+        self.resolve_port_modes(&definition.meta.group, &mut spec, stored)?;
 
         let mut claims = Vec::new();
         for port in &spec.ports {

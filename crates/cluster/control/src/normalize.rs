@@ -23,7 +23,7 @@ impl Control {
         });
         // An existing worker may rely on being restarted after exit code 0.
         spec.complete_on_success &= stored.is_none_or(|it| it.complete_on_success);
-        self.resolve_port_modes(spec, stored)?;
+        self.resolve_port_modes(&wanted.meta.group, spec, stored)?;
         self.resolve_network_case(spec, stored)?;
         if let Some(stored) = stored {
             smr_reconcile::mark_writable_copies(spec, stored);

@@ -1,5 +1,7 @@
 //! Stores the records of take-overs, and gives the applies of a project what its old containers had.
 
+mod ports;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -16,6 +18,7 @@ use smr_state::{Compare, Revision};
 use smr_takeover::{KeptService, Refusal, TakeOver};
 use smr_wire::{TakeOverPhase, Warning};
 
+pub use self::ports::OpenedPorts;
 use crate::{ApplyRequest, Control, Error, digests::Resolved};
 
 /// The take-over that makes an apply.
@@ -290,7 +293,7 @@ impl TakenOver {
         self.records.get(group).filter(|_| self.is_first).map(|record| &record.kept.directories)
     }
 
-    /// Gives services the anonymous volumes and the aliases of their old containers. `has_object` knows the stored `volume` objects.
+    /// Gives services the anonymous volumes, aliases and file modes of their old containers. `has_object` knows the stored `volume` objects.
     pub(crate) fn add_kept(
         &self,
         definitions: &mut [Definition],
@@ -311,6 +314,7 @@ impl TakenOver {
                 defined.contains(&key) || has_object(&key)
             };
             kept.keep_aliases(&meta.name, spec);
+            kept.keep_files_private(spec);
             kept.mount_volumes(&meta.name, spec, is_object).map_err(|refusal| vec![refusal])?;
         }
         Ok(())

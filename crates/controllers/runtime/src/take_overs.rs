@@ -232,7 +232,7 @@ impl TakeOvers for NodeTakeOvers {
         }
 
         let source = query.source.as_deref().unwrap_or("<request>");
-        let apply = ApplyRequest::decode(&request.documents, source, &query)?;
+        let mut apply = ApplyRequest::decode(&request.documents, source, &query)?;
         let nodes = control.neighbours(false).await?;
 
         let mut plan = match &request.swarm {
@@ -250,6 +250,7 @@ impl TakeOvers for NodeTakeOvers {
                     let request = TakeOverRequest { on_behalf_of: actor.name, ..request };
                     return client.take_over(&query, &request).await.map_err(forwarded_error);
                 }
+                planning::keep_ports_on_host(&mut apply.definitions);
                 planning::from_compose(control, node, &apply).await?
             }
         };
@@ -257,7 +258,7 @@ impl TakeOvers for NodeTakeOvers {
         if control.take_over(&plan.record.name)?.is_some_and(|it| it.0.phase.is_active()) {
             return Err(in_progress(&plan.record.name));
         }
-        planning::add_cluster_facts(control, &apply, nodes.len(), &mut plan)?;
+        planning::add_cluster_facts(control, &apply, &mut plan)?;
 
         let Plan { record, lines, refusals } = plan;
         if !refusals.is_empty() {

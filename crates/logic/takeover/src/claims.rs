@@ -6,7 +6,7 @@ use serde_json::Value;
 use smr_model::{Creator, Neighbour, ObjectKey, PortBinding, Protocol, TroubleSubject};
 use smr_wire::NodeNeighbours;
 
-use crate::Refusal;
+use crate::{Refusal, record::PARKED_SUFFIX};
 
 /// What an apply newly asks for. What is stored already is never checked again.
 #[derive(Debug, Clone, Default)]
@@ -109,7 +109,11 @@ impl Claims {
 }
 
 fn check_project(project: &str, nodes: &[NodeNeighbours], findings: &mut Findings) {
-    let is_own = |neighbour: &Neighbour| neighbour.creator.project() == Some(project);
+    // A take-over has looked at the containers that it left parked.
+    let is_own = |neighbour: &Neighbour| {
+        neighbour.creator.project() == Some(project)
+            && (neighbour.is_running || !neighbour.name.ends_with(PARKED_SUFFIX))
+    };
     let running = on_each_node(nodes, |_, it| is_own(it) && it.is_running);
     let all = on_each_node(nodes, |_, it| is_own(it));
     let Some((node, neighbour)) = running.first().or(all.first()) else { return };
@@ -126,8 +130,12 @@ fn check_project(project: &str, nodes: &[NodeNeighbours], findings: &mut Finding
             format!("`{command}` replaces those containers and keeps their data; `-p NAME` deploys a separate copy"),
         ));
     } else {
-        findings.warnings.push(format!(
-            "`{project}` has stopped containers of {place}; only `{command}` finds all of their data"
+        findings.refusals.push(Refusal::new(
+            format!("`{project}` has stopped containers of {place}, and would start without some of their data"),
+            format!(
+                "`{command}` replaces those containers and keeps their data; `-p NAME` deploys a separate copy; \
+                 to start without it, remove those containers first"
+            ),
         ));
     }
 }

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 use smr_compose::service_object_name;
 use smr_model::{
-    Creator, Definition, DirectoryMount, Kind, Neighbour, Spec, project_group, spec::ContainersSpec,
+    Creator, Definition, DirectoryMount, Kind, Neighbour, Spec, is_same_path, project_group,
+    spec::ContainersSpec,
 };
 use smr_wire::NodeNeighbours;
 
@@ -138,6 +139,7 @@ impl<'a> ComposeProject<'a> {
             plan.record.containers.push(container);
         }
 
+        plan.record.kept.services.values_mut().for_each(|it| it.has_chosen_ports = true);
         self.check_networks(&mut plan);
         self.check_namespaces(&mut plan);
         let references = self.services().map(|(_, spec)| spec.image_reference());
@@ -150,6 +152,20 @@ impl<'a> ComposeProject<'a> {
         plan.lines.retain(|line| seen.insert(line.clone()));
         plan.refusals.retain(|refusal| seen.insert(refusal.message.clone()));
         plan
+    }
+
+    /// Lists the mounted files of which a replica may get a copy: the old container, the service and the path.
+    pub fn copied_files(self) -> Vec<(&'a Neighbour, &'a str, &'a str)> {
+        let mut files = Vec::new();
+        for Replacement { old, object, spec, .. } in
+            self.containers().filter_map(|old| self.replacement_of(old))
+        {
+            let paths = spec.resources.iter().map(|file| file.mount_point.as_str());
+            let mounted =
+                paths.filter(|path| old.mounts.iter().any(|it| is_same_path(&it.target, path)));
+            files.extend(mounted.map(|path| (old, object, path)));
+        }
+        files
     }
 
     fn replacement_of(self, old: &'a Neighbour) -> Option<Replacement<'a>> {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use smr_model::{
     ProjectDirectories, is_same_path,
-    spec::{ContainersSpec, Volume, VolumeType},
+    spec::{ContainersSpec, Permissions, Volume, VolumeType},
 };
 
 use crate::Refusal;
@@ -32,6 +32,12 @@ pub struct KeptService {
     /// The id of its image, if the unchanged reference may mean another one by now.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image_id: Option<String>,
+    /// The owners and modes of its mounted files that not everybody could read, by their paths in the container.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub private_files: BTreeMap<String, Permissions>,
+    /// Whether a port of it answers on every node only if its file has said so. Earlier releases did not ask.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_chosen_ports: bool,
 }
 
 /// Returns whether the conversion has made this mount of an anonymous volume of the file. Every other volume
@@ -87,6 +93,38 @@ impl KeptService {
             }
         }
         Ok(())
+    }
+
+    /// Records the owner and mode that the old container saw for a mounted file, if that was private.
+    pub fn record_file(&mut self, path: &str, (owner, group): (u32, u32), mode: u32) {
+        const OTHERS_READ: u32 = 0o004;
+        const GROUP_BITS: u32 = 0o070;
+        if mode & OTHERS_READ != 0 {
+            return;
+        }
+
+        // A copy with all three fields counts as a volume, and would leave the memory that secrets are kept in.
+        let permissions = Permissions {
+            owner: Some(owner).filter(|id| *id != 0),
+            group: Some(group).filter(|id| *id != 0 && mode & GROUP_BITS != 0),
+            permissions: Some(mode & 0o777),
+        };
+        self.private_files.insert(path.to_owned(), permissions);
+    }
+
+    /// Gives the copies of private files the owner and mode of their originals. A copy is otherwise readable
+    /// for all. What the definition says wins.
+    pub fn keep_files_private(&self, spec: &mut ContainersSpec) {
+        for file in spec.resources.iter_mut().filter(|file| file.host_path.is_empty()) {
+            let Some(before) = self.private_files.get(&file.mount_point) else { continue };
+            let written = file.permissions.take().unwrap_or_default();
+
+            file.permissions = Some(Permissions {
+                owner: written.owner.or(before.owner),
+                group: written.group.or(before.group),
+                permissions: written.permissions.or(before.permissions),
+            });
+        }
     }
 
     /// Keeps those of the names that the file still gives a service. A proxy that Compose runs asks only the engine.

@@ -9,6 +9,9 @@ use smr_wire::{TakeOverPhase, TakeOverView};
 
 use crate::Kept;
 
+/// Ends the name of an old container while it is set aside.
+pub(crate) const PARKED_SUFFIX: &str = ".before-smr";
+
 /// The record of a take-over. One from Compose has `containers`, and one from Swarm has `services`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -135,7 +138,7 @@ impl Refusal {
 impl OldContainer {
     /// Returns its name while it is set aside.
     pub fn parked_name(&self) -> String {
-        format!("{}.before-smr", self.name)
+        format!("{}{PARKED_SUFFIX}", self.name)
     }
 }
 

@@ -99,6 +99,7 @@ fn every_kind_of_data_is_kept_and_dependents_stop_first() {
     let kept = KeptService {
         anonymous_volumes: [("/of-image".into(), anonymous())].into(),
         image_id: Some("sha256:1".into()),
+        has_chosen_ports: true,
         ..KeptService::default()
     };
     assert_eq!(record.kept.services["db"], kept);
@@ -124,6 +125,25 @@ fn a_stopped_service_of_another_profile_keeps_its_anonymous_volume() {
             .record;
 
     assert_eq!(record.kept.services["tools"].anonymous_volumes["/data"], anonymous());
+}
+
+#[test]
+fn the_copy_of_a_private_file_keeps_its_owner_and_mode() {
+    let mut kept = KeptService::default();
+    kept.record_file("/key", (999, 999), 0o600);
+    kept.record_file("/public", (999, 999), 0o644);
+
+    let file = |path: &str| smr_model::spec::ResourceMount {
+        mount_point: path.to_owned(),
+        ..Default::default()
+    };
+    let mut spec =
+        ContainersSpec { resources: vec![file("/key"), file("/public")], ..Default::default() };
+    kept.keep_files_private(&mut spec);
+
+    let modes =
+        spec.resources.into_iter().map(|it| it.permissions.map(|it| (it.owner, it.permissions)));
+    assert_eq!(modes.collect::<Vec<_>>(), [Some((Some(999), Some(0o600))), None]);
 }
 
 #[test]
@@ -219,7 +239,7 @@ fn data_requires_the_old_node_only_during_the_take_over() {
 }
 
 #[test]
-fn a_running_project_or_port_is_refused_and_a_stopped_one_or_a_silent_node_is_a_warning() {
+fn a_project_or_port_of_a_neighbour_is_refused_and_a_silent_node_is_a_warning() {
     let port = PublishedPort {
         container: 80,
         protocol: "tcp".into(),
@@ -228,6 +248,8 @@ fn a_running_project_or_port_is_refused_and_a_stopped_one_or_a_silent_node_is_a_
     };
     let running = node(vec![Neighbour { ports: vec![port], ..container("web", &[]) }]);
     let stopped = node(vec![Neighbour { is_running: false, ..container("web", &[]) }]);
+    let parked =
+        Neighbour { name: "shop-web-1.before-smr".into(), ..stopped.containers[0].clone() };
     let silent = NodeNeighbours { error: "it is down".into(), ..node(Vec::new()) };
 
     let key = ObjectKey::new(Kind::Containers, "blog", "web");
@@ -250,7 +272,8 @@ fn a_running_project_or_port_is_refused_and_a_stopped_one_or_a_silent_node_is_a_
 
     for (claims, nodes, expected) in [
         (project.clone(), vec![running.clone()], (1, 0)),
-        (project, vec![stopped, silent], (0, 2)),
+        (project.clone(), vec![stopped, silent], (1, 1)),
+        (project, vec![node(vec![parked])], (0, 0)),
         (of_port(true), vec![running.clone(), node(Vec::new())], (1, 0)),
         (of_port(false), vec![running.clone(), node(Vec::new())], (0, 1)),
         (of_port(false), vec![running.clone()], (1, 0)),

@@ -26,11 +26,14 @@ impl Control {
     /// Replaces each `mode: auto` with a concrete mode.
     pub(crate) fn resolve_port_modes(
         &self,
+        group: &str,
         spec: &mut ContainersSpec,
         stored: Option<&ContainersSpec>,
     ) -> Result<(), Error> {
         if spec.ports.iter().any(is_auto) {
-            resolve(spec, stored, self.forwarding_nodes()?.as_deref());
+            let nodes =
+                if self.is_from_compose_host(group)? { None } else { self.forwarding_nodes()? };
+            resolve(spec, stored, nodes.as_deref());
         }
         Ok(())
     }
@@ -50,7 +53,7 @@ impl Control {
     }
 }
 
-/// Chooses the mode of each `auto` port. `nodes` is `None` if some node cannot forward ports.
+/// Chooses the mode of each `auto` port. `nodes` is `None` if new ports must stay on their host.
 fn resolve(
     spec: &mut ContainersSpec,
     stored: Option<&ContainersSpec>,

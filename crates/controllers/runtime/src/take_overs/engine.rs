@@ -134,6 +134,24 @@ impl<'a> Engine<'a> {
         }
     }
 
+    /// Returns the owner, group and mode of a file in a container. Only an archive of it has the owner.
+    pub(super) async fn file_permissions(self, id: &str, path: &str) -> Result<((u32, u32), u32)> {
+        let target = format!("containers/{}/archive?path={}", encoded(id), encoded(path));
+        let request = Request::builder().method(Method::GET);
+        let answer =
+            self.control.exchange_with_engine(self.node, request, (&target, None), self.timeout);
+        let (status, bytes) = answer.await.map_err(Failure::NoAnswer)?;
+
+        let read = || {
+            let mut archive = tar::Archive::new(&bytes[..]);
+            let header = archive.entries().ok()?.next()?.ok()?.header().clone();
+            let ids = (header.uid().ok()?.try_into().ok()?, header.gid().ok()?.try_into().ok()?);
+            Some((ids, header.mode().ok()?))
+        };
+        let found = read().filter(|_| status.is_success());
+        found.ok_or_else(|| Failure::Refused(format!("the engine answers {status}")))
+    }
+
     pub(super) async fn is_swarm_manager(self) -> Result<bool> {
         Ok(self.get("info").await?.is_some_and(|info| info["Swarm"]["ControlAvailable"] == true))
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use smr_control::{ApplyRequest, Control, Error};
 use smr_keyspace::OBJECTS;
-use smr_model::{Availability, Definition, Kind, Spec, project_group};
+use smr_model::{Availability, Definition, Kind, Spec, project_group, spec::PortMode};
 use smr_takeover::{ComposeProject, Plan, Refusal, SwarmServices, TakeOver};
 use smr_wire::{ApiError, Code, NodeNeighbours, TakeOverPhase};
 
@@ -189,6 +189,19 @@ pub(super) async fn from_compose(
         }));
     }
 
+    for (old, service, path) in project.copied_files() {
+        match engine.file_permissions(&old.id, path).await {
+            Ok((ids, mode)) => {
+                let kept = plan.record.kept.services.entry(service.to_owned()).or_default();
+                kept.record_file(path, ids, mode);
+            }
+            Err(why) => plan.refusals.push(Refusal::new(
+                format!("the owner and mode of `{path}` in container `{}` are unknown: {why}", old.name),
+                "run `docker compose up -d --force-recreate` in the project's present directory first",
+            )),
+        }
+    }
+
     // These are in the cluster, and in no registry.
     let built: Vec<_> =
         apply.compose.builds.iter().map(|build| smr_model::full_image_name(&build.image)).collect();
@@ -222,11 +235,20 @@ pub(super) async fn from_swarm(
     Ok(SwarmServices { request, nodes, networks: &networks }.plan())
 }
 
-/// Adds the objects that an undo must remove, and the ports that further nodes open.
+/// Gives each port without a `mode` the one that it has under Compose. The record does so for later applies.
+pub(super) fn keep_ports_on_host(definitions: &mut [Definition]) {
+    for definition in definitions {
+        let Spec::Containers(spec, _) = &mut definition.spec else { continue };
+        for port in &mut spec.ports {
+            port.mode.take_if(|mode| *mode == PortMode::Auto);
+        }
+    }
+}
+
+/// Adds the objects that an undo must remove.
 pub(super) fn add_cluster_facts(
     control: &Control,
     apply: &ApplyRequest,
-    node_count: usize,
     plan: &mut Plan,
 ) -> Result<(), Error> {
     plan.record.runner = control.node_id();
@@ -239,17 +261,6 @@ pub(super) fn add_cluster_facts(
             plan.refusals
                 .push(Refusal::new(format!("`{key}` exists in the cluster already"), hint));
         }
-    }
-
-    // Swarm has published its ports on every node too.
-    let opens_ports = node_count > 1 && plan.record.services.is_empty();
-    for claim in control.claims(apply)?.ports.iter().filter(|it| opens_ports && it.is_on_every_node)
-    {
-        plan.lines.push(format!(
-            "{}: port {} will answer on every node, where this server's firewall rules do not apply; `mode: host` keeps it here",
-            claim.service.name,
-            claim.binding.host.unwrap_or_default()
-        ));
     }
     Ok(())
 }
