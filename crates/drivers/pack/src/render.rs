@@ -69,7 +69,7 @@ fn render_within(
         found.sources.push(SourceText { text: rendered.text, lines: rendered.lines, ..source });
     }
     for (key, value) in &assignments {
-        used.warn_if_suspicious(key, value, &written, &mut found.warnings);
+        used.check(key, value, &written, &mut found.warnings)?;
     }
     Ok(found)
 }
@@ -142,14 +142,15 @@ impl UsedVariables {
             .any(|path| path.iter().zip(key).all(|(one, other)| eq_ignore_case(one, other)))
     }
 
-    /// Warns if an assignment probably does not do what the user intended.
-    fn warn_if_suspicious(
+    /// Refuses a misspelt name, which would deploy the default. Warns of other assignments that may be a
+    /// mistake; an unused one may be meant for another source.
+    fn check(
         &self,
         key: &[&str],
         value: &str,
         written: &Variables,
         warnings: &mut Vec<String>,
-    ) {
+    ) -> Result<(), Error> {
         let name = key.join(".");
         if !self.has(key) {
             let known = self.0.iter().map(|path| path.join("."));
@@ -159,11 +160,12 @@ impl UsedVariables {
                 })
                 .filter(|(distance, known)| *distance <= 2 && !known.is_empty())
                 .min();
-            let suggestion = suggestion.map(|(_, known)| format!("; did you mean `{known}`?"));
-            warnings.push(format!(
-                "`--set {name}` has no effect: no definition uses `{name}`{}",
-                suggestion.unwrap_or_default()
-            ));
+            let message = format!("`--set {name}` has no effect: no definition uses `{name}`");
+            if let Some((_, known)) = suggestion {
+                let issues = vec![format!("{message}; did you mean `{known}`?")];
+                return Err(Error::Variables { issues });
+            }
+            warnings.push(message);
         }
         let second = value.split(',').skip(1).find_map(|part| {
             let key = part.split_once('=')?.0.trim();
@@ -181,6 +183,7 @@ impl UsedVariables {
                  `--set` again for each variable"
             ));
         }
+        Ok(())
     }
 }
 

@@ -66,10 +66,16 @@ pub(crate) async fn read(names: &[&str], options: &ReadOptions) -> Result<Source
     }
     if path.exists() {
         let piece = smr_pack::read_file(path)?;
-        if smr_pack::is_in_pack(path) && smr_template::is_template(&piece.text, Delimiters::Pack) {
-            warn(format_args!(
-                "`{name}` is part of a pack, so its `{{{{ }}}}` expressions are not rendered on their own; specify \
-                 the directory that contains `Pack.yaml`"
+        // A removal needs only the names.
+        if !options.compose.is_removal
+            && smr_pack::is_in_pack(path)
+            && smr_template::is_template(&piece.text, Delimiters::Pack)
+        {
+            return Err(Error::usage(
+                format!(
+                    "`{name}` is part of a pack, so its `{{{{ }}}}` expressions are not rendered on their own"
+                ),
+                "specify the directory that contains `Pack.yaml`",
             ));
         }
         return Ok(Source::Loaded(LoadedSources {
@@ -266,7 +272,7 @@ impl Drop for TempDir {
 
 /// Reads sources, none of which may be a resource, and combines them into one request body.
 pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<Body, Error> {
-    warn_unused_set(names, &options.set);
+    refuse_unused_set(names, &options.set)?;
     let (mut pieces, mut project) = (Vec::new(), None);
     let groups = group_by_project(names);
     for group in &groups {
@@ -297,9 +303,9 @@ pub(crate) fn no_definitions(names: &[String]) -> Error {
     Error::NoDefinitions { source_name: names.collect::<Vec<_>>().join(" ") }
 }
 
-/// Warns if variables are set but no source is a pack or a Compose file, the only sources that use
+/// Fails if variables are set but no source is a pack or a Compose file, the only sources that use
 /// them.
-pub(crate) fn warn_unused_set(names: &[String], set: &[String]) {
+pub(crate) fn refuse_unused_set(names: &[String], set: &[String]) -> Result<(), Error> {
     let has_variables = |name: &String| {
         name == "-"
             || name.contains("://")
@@ -308,11 +314,12 @@ pub(crate) fn warn_unused_set(names: &[String], set: &[String]) {
             || smr_pack::is_project(Path::new(name))
     };
     if !set.is_empty() && !names.iter().any(has_variables) {
-        warn(
-            "`--set` has no effect: variables and `{{ }}` only work in packs; specify the directory that contains \
-             `Pack.yaml`, not one of its files",
-        );
+        return Err(Error::usage(
+            "`--set` would have no effect: variables only work in packs and Compose files",
+            "specify the directory that contains `Pack.yaml`, not one of its files, or omit `--set`",
+        ));
     }
+    Ok(())
 }
 
 /// Prints a warning to standard error.

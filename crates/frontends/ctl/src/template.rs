@@ -12,7 +12,7 @@ pub(crate) async fn run(settings: &Settings, args: TemplateArgs) -> Outcome {
     let mut issues = Vec::new();
     let mut found = false;
     let options = ReadOptions::new(settings, &args.source.variables)?;
-    source::warn_unused_set(&args.source.sources, &options.set);
+    source::refuse_unused_set(&args.source.sources, &options.set)?;
     for group in source::group_by_project(&args.source.sources) {
         let pieces = match source::read(&group, &options).await? {
             Source::Loaded(found) => found.sources,

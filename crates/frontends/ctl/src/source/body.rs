@@ -1,7 +1,7 @@
 //! Combines several texts into one request, so that they are applied atomically, and maps error
 //! positions back to the original files.
 
-use smr_model::{Kind, SourceName};
+use smr_model::{Kind, ObjectKey, SourceName};
 use smr_pack::SourceText;
 use smr_wire::{ApiError, Code, ErrorDetail, Warning};
 
@@ -124,6 +124,7 @@ impl Body {
     /// Maps the positions in an API error back to the original files.
     pub(crate) fn localize(&self, mut err: ApiError) -> ApiError {
         for detail in &mut err.details {
+            self.add_position(detail);
             self.localize_detail(detail);
         }
         if let Some(message) = self.localize_text(&err.message) {
@@ -133,6 +134,24 @@ impl Body {
             err.message = format!("cannot send `{}`: {}", self.largest(), err.message);
         }
         err
+    }
+
+    /// Gives a position to a refusal that comes from the cluster's state, which names only an object and a field.
+    fn add_position(&self, detail: &mut ErrorDetail) {
+        if detail.line > 0 || detail.path.is_empty() {
+            return;
+        }
+        let documents = smr_model::parse(&self.text, &SourceName::new(COMBINED_NAME)).documents;
+        let is_named = |key: ObjectKey| detail.message.starts_with(&format!("`{key}`: "));
+        let Some(document) = documents.iter().find(|it| is_named(it.definition.key())) else {
+            return;
+        };
+
+        let (line, column) = document.position(&detail.path);
+        if let (Ok(line @ 1..), Ok(column)) = (line.try_into(), column.try_into()) {
+            detail.file.clone_from(&self.source);
+            (detail.line, detail.column) = (line, column);
+        }
     }
 
     fn localize_detail(&self, detail: &mut ErrorDetail) {
@@ -178,6 +197,21 @@ mod tests {
         let body = Body::new([vec![written], found.unwrap().sources].concat());
         assert_eq!(body.compose_services(), "shop/app,shop/web");
         assert_eq!(body.projects(), "shop");
+    }
+
+    #[test]
+    fn a_refusal_of_an_object_gets_the_position_of_its_field() {
+        let text = "kind: volume\nmeta: {group: a, name: b}\nspec:\n  engineName: c\n";
+        let body = Body::new(vec![SourceText::new("a.yaml".into(), text.into())]);
+        let detail = ErrorDetail {
+            path: "spec.engineName".into(),
+            message: "`volume/a/b`: it is taken".into(),
+            ..ErrorDetail::default()
+        };
+
+        let error = ApiError { details: vec![detail], ..ApiError::new(Code::Invalid, "refused") };
+        let detail = body.localize(error).details.remove(0);
+        assert_eq!((&*detail.file, detail.line), ("a.yaml", 4));
     }
 
     fn body() -> Body {
