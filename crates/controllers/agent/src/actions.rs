@@ -23,7 +23,7 @@ use crate::{
     network::{NodeNetwork, bridge_address},
     past_logs::PastLogs,
     probes,
-    volume_checks::check_start,
+    volume_checks::{check_start, refuse_empty_start},
     volume_seeds::VolumeSeeds,
     volumes, volumes_from,
 };
@@ -247,6 +247,7 @@ impl Executor {
         if role == smr_engine::Role::Main {
             hooks::add_label(&mut spec, &hash);
             let of_image = volumes::mount_declared(engine, key, service, &mut spec).await?;
+            refuse_empty_start(&self.control, engine, key, (&spec, generation), &of_image).await?;
             if let Some(warning) = volumes::unprepared_warning(&self.control, key, &of_image) {
                 self.images.warn_unless_pending(key, warning);
             }

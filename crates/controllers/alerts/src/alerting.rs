@@ -183,6 +183,10 @@ impl ClusterView {
         // The release of a removed project is kept for a while.
         self.releases.retain(|group, _| self.replicas.iter().any(|it| it.key.group == *group));
 
+        match control.opened_ports() {
+            Ok(ports) => self.opened_ports = ports,
+            Err(error) => tracing::debug!(%error, "cannot read the records of take-overs"),
+        }
         match control.data_plan().data_problems() {
             Ok(problems) => self.data = problems,
             // One damaged record must not silence all other alerts.

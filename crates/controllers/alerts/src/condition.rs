@@ -11,6 +11,7 @@ mod releases;
 mod replicas;
 mod repositories;
 mod routes;
+mod take_overs;
 mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +48,7 @@ pub(crate) struct ClusterView {
     pub(crate) gitops: Vec<GitopsView>,
     pub(crate) jobs: Vec<smr_wire::JobView>,
     pub(crate) data: Vec<DataProblem>,
+    pub(crate) opened_ports: Vec<smr_control::OpenedPorts>,
     pub(crate) certificates: Vec<CertificateInfo>,
     pub(crate) authorities: Vec<AuthorityInfo>,
     /// The certificates of routes, by host.
@@ -234,6 +236,7 @@ impl ClusterView {
         self.evaluate_nodes(&mut evaluation, now);
         self.evaluate_links(&mut evaluation, now);
         self.evaluate_certificates(&mut evaluation, now);
+        self.evaluate_take_overs(&mut evaluation);
         self.evaluate_repositories(&mut evaluation);
         self.evaluate_jobs(&mut evaluation, now);
 

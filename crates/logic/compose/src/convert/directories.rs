@@ -57,6 +57,12 @@ impl Converter<'_> {
             ignored = self.ignore_rules(&path.path, at);
         }
 
+        let has_files = match self.files.entry(&path.path) {
+            Entry::File { size, .. } => size > 0,
+            Entry::Directory(names) => !names.is_empty(),
+            Entry::Missing | Entry::Other => false,
+        };
+
         self.directory_mounts.entry(service.clone()).or_default().push(DirectoryMount {
             group: self.group.clone(),
             service,
@@ -65,6 +71,7 @@ impl Converter<'_> {
             written: path.written.clone(),
             position: format!("{}:{}:{}", at.source.name, at.line, at.column),
             ignored,
+            has_files,
         });
     }
 
