@@ -45,6 +45,20 @@ pub fn check_hash(hash: &str) -> Result<(), &'static str> {
     }
 }
 
+/// Returns whether a password is a hash, or a whole line of an htpasswd file. That includes the kinds
+/// that routes cannot verify, and Compose's `$$`.
+pub(crate) fn is_hash(password: &str) -> bool {
+    const SCHEMES: [&str; 12] = [
+        "$1$", "$2a$", "$2b$", "$2x$", "$2y$", "$5$", "$6$", "$apr1$", "$argon2", "$y$", "{SHA}",
+        "{SSHA}",
+    ];
+    /// The shortest is MD5 without a salt.
+    const MIN_LEN: usize = 26;
+
+    let hash = password.trim().rsplit(':').next().unwrap_or_default().replace("$$", "$");
+    hash.len() >= MIN_LEN && SCHEMES.iter().any(|scheme| hash.starts_with(scheme))
+}
+
 /// Prepares the JSON form of an `httpauth` object for storage.
 pub fn lock(definition: &mut Value, random_password: impl FnOnce() -> String) {
     let spec = &mut definition["spec"];

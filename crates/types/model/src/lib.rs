@@ -18,6 +18,7 @@ pub mod docker_names;
 mod event_kinds;
 mod explain;
 mod feature;
+mod hazard;
 mod host_need;
 pub mod htpasswd;
 mod image;
@@ -74,6 +75,7 @@ pub use digest::canonical_json;
 pub use disk::{DiskSpace, DiskState};
 pub use explain::{Explanation, FieldSummary, UnknownPath, explain, explainable_paths};
 pub use feature::{DEFINITIONS_VERSION, Feature, NodeFeatures, OlderNode, Support};
+pub use hazard::{Hazard, hazards, login_hazards, new_hazard};
 pub use host_need::HostNeed;
 pub use image::{
     ImageOffer, ImageQuery, ImageRequest, REGISTRIES_GROUP, copied_digest, copy_name,
@@ -94,7 +96,8 @@ pub use natural::natural_cmp;
 pub use neighbour::{Creator, Neighbour, NeighbourMount, is_anonymous_volume};
 pub use node_volumes::{ListedVolume, NodeVolumes, VolumeSearch, is_directory, is_on_one_node};
 pub use parser::{
-    Document, Parsed, Variable, Variables, field_path, parse, parse_value, parse_variables, tree,
+    Document, Parsed, Variable, Variables, ambiguous_mode, field_path, parse, parse_for_removal,
+    parse_value, parse_variables, tree,
 };
 pub use past_container::{ContainerEnd, PastContainer};
 pub use ports::{
@@ -104,7 +107,7 @@ pub use ports::{
 pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectories};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use reason::{Blame, Reason, ReasonCode};
-pub use redact::{MASK, confidential, hide_login, redact};
+pub use redact::{MASK, OMITTED_SECRET, confidential, content_fields, hide_login, redact};
 pub use release::{Gate, GenerationStatus, Orphan, Release, ReleaseState, ReleaseStatus};
 pub use route_guards::keep_guards;
 pub use route_label::{ROUTES_LABEL, misplaced_guard, routes_in_label, show_routes_in_label};

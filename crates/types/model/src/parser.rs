@@ -1,8 +1,8 @@
 //! Parses user input into definitions and reports every error with its position.
 //!
 //! The parser is strict about types and lenient about spelling. Field names are case-insensitive,
-//! scalars become strings exactly as written (`tag: 8.0` stays `8.0`), unknown fields are warnings,
-//! and server-owned fields are ignored.
+//! scalars become strings exactly as written (`tag: 8.0` stays `8.0`), a misspelt or misplaced field
+//! is an error, other unknown fields are warnings, and server-owned fields are ignored.
 
 mod anomaly;
 mod canonical;
@@ -21,11 +21,13 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+pub(crate) use self::report::Purpose;
 use self::{
     node::{Content, Node, Position},
     report::Reporter,
 };
 pub use self::{
+    scalar::ambiguous_mode,
     variables::{Variable, Variables, parse_variables},
     walk::field_path,
 };
@@ -96,10 +98,19 @@ impl Parsed {
     }
 }
 
-/// Parses one or more YAML or JSON documents, checking syntax, types and
-/// [validity](crate::validate()). Never fails: errors are returned as issues.
+/// Parses one or more YAML or JSON documents, checking syntax, types, [validity](crate::validate())
+/// and [hazards](crate::hazards). Never fails: errors are returned as issues.
 pub fn parse(text: &str, source: &SourceName) -> Parsed {
-    let mut report = Reporter::new(source);
+    parse_for(Purpose::Apply, text, source)
+}
+
+/// Like [`parse`], but accepts what only an apply refuses.
+pub fn parse_for_removal(text: &str, source: &SourceName) -> Parsed {
+    parse_for(Purpose::Removal, text, source)
+}
+
+pub(crate) fn parse_for(purpose: Purpose, text: &str, source: &SourceName) -> Parsed {
+    let mut report = Reporter::new(source, purpose);
     let loaded = load::load(text, &mut report);
     let mut documents = Vec::new();
     let mut number = 0;
@@ -135,9 +146,9 @@ fn definitions(node: &Node) -> Vec<&Node> {
 }
 
 /// Like [`parse`], for an already parsed JSON value holding one definition or a list of them.
-/// Issues have no positions.
+/// Issues have no positions. The value may be a stored definition, so hazards are not reported.
 pub fn parse_value(value: &Value, source: &SourceName) -> Parsed {
-    let mut report = Reporter::new(source);
+    let mut report = Reporter::new(source, Purpose::Change);
     let values = match value {
         Value::Array(values) => values.as_slice(),
         single => std::slice::from_ref(single),

@@ -12,6 +12,10 @@ use crate::{
 /// Placeholder shown instead of a confidential value.
 pub const MASK: &str = "******";
 
+/// What `convert` prints instead of a secret. An apply refuses it. [`MASK`] would keep the stored value,
+/// although the secret's file may have changed.
+pub const OMITTED_SECRET: &str = "****** (convert --reveal prints it)";
+
 /// Registry credentials: confidential values in an otherwise non-confidential kind.
 const REGISTRY_AUTH_PATHS: [&str; 2] = ["/spec/registryAuth", "/initContainer/registryAuth"];
 
@@ -23,6 +27,17 @@ pub fn confidential(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::Containers => &REGISTRY_AUTH_PATHS,
         kind if kind.is_confidential() => &["/spec"],
+        _ => &[],
+    }
+}
+
+/// Returns JSON pointers to the mappings that often contain passwords although their kind is not
+/// confidential: mounted files, template variables, and the options of a network file system. Like the
+/// variables of containers, they are encrypted at rest and masked for viewers.
+pub fn content_fields(kind: Kind) -> &'static [&'static str] {
+    match kind {
+        Kind::Configuration | Kind::Resource => &["/spec/data", "/spec/binaryData"],
+        Kind::Volume => &["/spec/driver_opts"],
         _ => &[],
     }
 }
@@ -69,6 +84,19 @@ pub(crate) fn mask(value: &mut Value) {
     }
 }
 
+impl crate::spec::DataSpec {
+    /// Returns whether the content is compressed before it is encrypted, which older versions cannot read.
+    ///
+    /// Encrypted text is a third longer, and a change stores two versions in one transaction. Large files
+    /// would no longer fit into that.
+    pub fn is_stored_compressed(&self) -> bool {
+        const MAX_UNCOMPRESSED_BYTES: usize = 512 << 10;
+
+        let entries = self.data.iter().chain(&self.binary_data);
+        entries.map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_UNCOMPRESSED_BYTES
+    }
+}
+
 impl Definition {
     /// Returns whether a definition of a non-confidential kind still contains a mask, for example
     /// after a user edited redacted output. Such a definition must not be stored.
@@ -79,6 +107,10 @@ impl Definition {
                 specs.into_iter().any(|it| it.registry_auth == MASK || it.has_masked_variables())
                     || self.meta.annotations.get(DOCKER_REQUEST).is_some_and(|it| it == MASK)
             }
+            Spec::Configuration(spec) | Spec::Resource(spec) => {
+                spec.data.values().chain(spec.binary_data.values()).any(|value| value == MASK)
+            }
+            Spec::Volume(spec) => spec.driver_opts.values().any(|value| value == MASK),
             Spec::Gitops(spec) => spec.repo_url.contains(&format!("{MASK}@")),
             _ => false,
         }

@@ -4,7 +4,10 @@
 use serde_json::Value;
 
 use crate::{
-    Definition, SourceName, Spec, annotations::DOCKER_REQUEST, parse, spec::Route,
+    Definition, SourceName, Spec,
+    annotations::DOCKER_REQUEST,
+    parser::{Purpose, parse_for},
+    spec::Route,
     spelling::is_meant_as_guard,
 };
 
@@ -77,7 +80,7 @@ pub fn routes_in_label(value: &str) -> Result<(Vec<Route>, Vec<String>), String>
         "kind: containers\nmeta: {{group: g, name: n}}\nspec:\n  image: i\n  tag: t\n  routes: [{}]\n",
         entries.join(", ")
     );
-    let parsed = parse(&text, &SourceName::new(ROUTES_LABEL));
+    let parsed = parse_for(Purpose::Change, &text, &SourceName::new(ROUTES_LABEL));
     let describe = |it: &crate::Issue| {
         let parts = [it.message.as_str(), it.hint.as_str()].into_iter().filter(|it| !it.is_empty());
         let field = it.path.rsplit_once("].").map(|(_, it)| format!("{it}: ")).unwrap_or_default();

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ports::port_ranges,
     run::Protocol,
-    spec::{ContainersSpec, Port, Route},
+    spec::{ContainersSpec, Port, Route, RouteProtocol},
 };
 
 /// The TCP ports on which every node serves routes.
@@ -52,6 +52,16 @@ impl Route {
     /// Returns whether requests go to the object's replicas, rather than to `redirect` or `target`.
     pub fn uses_replicas(&self) -> bool {
         self.redirect.is_empty() && self.target.is_empty()
+    }
+
+    pub(crate) fn has_https_target(&self) -> bool {
+        !self.target.is_empty() && self.protocol == Some(RouteProtocol::Https)
+    }
+
+    /// Returns whether the certificate of its `target` is verified. The parser writes the default into
+    /// each new route, so one without `verify` is from a version that verified nothing.
+    pub fn verifies_target(&self) -> bool {
+        self.has_https_target() && self.verify == Some(true)
     }
 
     /// Returns whether two routes agree on the certificate. Routes of one host must agree, because

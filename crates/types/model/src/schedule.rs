@@ -7,6 +7,7 @@
 
 mod backup;
 mod operation;
+pub(crate) mod pipes;
 mod run;
 mod spec;
 mod standby;

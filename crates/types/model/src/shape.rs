@@ -88,6 +88,12 @@ impl ObjectShape {
             .find(|f| f.name == name)
             .or_else(|| self.fields.iter().find(|f| same_word(&f.name, name)))
     }
+
+    /// Returns the path of a field of this object, or else of an object within it, as in `backup.keep`.
+    pub(crate) fn path_of(&self, name: &str) -> Option<String> {
+        let within = |f: &Field| Some(format!("{}.{}", f.name, f.shape.object()?.path_of(name)?));
+        self.field(name).map(|f| f.name.clone()).or_else(|| self.fields.iter().find_map(within))
+    }
 }
 
 impl Shape {

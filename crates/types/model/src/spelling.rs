@@ -1,7 +1,5 @@
 //! Alternative field names and spellings from other tools and published examples.
 
-use serde_json::Value;
-
 use crate::shape::same_word;
 
 /// How to treat a field name from Docker, Compose or Kubernetes.
@@ -87,6 +85,8 @@ const FOREIGN_FIELDS: &[(&str, &str, Foreign)] = &[
     ("Port", "hostIP", Refused("write `host: \"127.0.0.1:8080\"`")),
     ("Port", "ip", Refused("write `host: \"127.0.0.1:8080\"`")),
     ("Port", "protocol", Refused("write `container: 53/udp`")),
+    ("Route", "insecureSkipVerify", Refused("write `verify: false`")),
+    ("Route", "ca", Same("caCertificate")),
     ("Route", "basicAuth", Refused("write `auth: {group: GROUP, name: NAME}`")),
     ("ForwardAuth", "address", Same("url")),
     ("ForwardAuth", "authResponseHeaders", Same("headers")),
@@ -101,8 +101,7 @@ const FOREIGN_FIELDS: &[(&str, &str, Foreign)] = &[
     ("GitopsSpec", "path", Same("directoryPath")),
 ];
 
-/// Names that only get a "did you mean" hint, because ignoring them is mostly harmless or the value
-/// has a different form. Entries are (type, written, intended).
+/// Names that only get a "did you mean" hint, because the value has a different form. Entries are (type, written, intended).
 const SUGGESTIONS: &[(&str, &str, &str)] = &[
     ("Meta", "label", "labels"),
     ("ContainersSpec", "depends_on", "dependencies"),
@@ -111,29 +110,10 @@ const SUGGESTIONS: &[(&str, &str, &str)] = &[
     ("Probe", "http", "url"),
 ];
 
-/// Fields whose omission would lose data or weaken security. Misspelling one is an error rather
-/// than a warning.
-const CRITICAL_FIELDS: &[(&str, &[&str])] = &[
-    (
-        "ContainersSpec",
-        &[
-            "capDrop",
-            "envs",
-            "memory",
-            "network_mode",
-            "readOnly",
-            "securityOpt",
-            "user",
-            "volumes",
-        ],
-    ),
-    ("DataSpec", &["data"]),
-    ("NetworkSpec", &["internal"]),
-    ("Permissions", &["permissions", "owner", "group"]),
-    ("Port", &["host", "allow"]),
-    ("ResourceMount", &["permissions"]),
-    ("Route", &["allow", "auth", "forwardAuth", "path"]),
-    ("Volume", &["readOnly"]),
+/// The near misses of a field that are only a warning; all others are an error. Entries are (type, written).
+const HARMLESS: &[(&str, &str)] = &[
+    // simplecontainer's own examples have it, and it has no effect there either.
+    ("Meta", "label"),
 ];
 
 /// Fields that older servers added to their output. They are ignored.
@@ -154,10 +134,26 @@ pub(crate) fn suggested_field(title: &str, written: &str) -> Option<&'static str
         .map(|(_, _, suggestion)| *suggestion)
 }
 
-/// Returns whether omitting this field from an object of type `title` would lose data or weaken
-/// security.
-pub(crate) fn is_critical_field(title: &str, field: &str) -> bool {
-    CRITICAL_FIELDS.iter().any(|(t, fields)| *t == title && fields.contains(&field))
+/// Returns the longest field whose name is the beginning of `written`, as in `readinessProbe`, or follows
+/// the `x-` of a Compose file.
+pub(crate) fn field_within<'a>(
+    written: &str,
+    fields: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
+    /// Shorter names begin unrelated words.
+    const MIN_LEN: usize = 5;
+
+    let written = written.strip_prefix("x-").unwrap_or(written).to_ascii_lowercase();
+    let begins = |name: &&str| {
+        same_word(name, &written)
+            || (name.len() >= MIN_LEN && written.starts_with(&name.to_ascii_lowercase()))
+    };
+    fields.filter(begins).max_by_key(|name| name.len())
+}
+
+/// Returns whether this near miss of a field may be ignored.
+pub(crate) fn is_harmless(title: &str, written: &str) -> bool {
+    HARMLESS.iter().any(|(t, w)| *t == title && same_word(w, written))
 }
 
 /// Returns whether a field, known or not, is meant to restrict the visitors of a route.
@@ -186,15 +182,6 @@ pub(crate) fn is_meant_as_guard(title: &str, written: &str) -> bool {
 /// Returns whether the field is server-owned and ignored without a warning.
 pub(crate) fn is_silently_ignored(title: &str, written: &str) -> bool {
     SERVER_OWNED.iter().any(|(t, w)| *t == title && w.eq_ignore_ascii_case(written))
-}
-
-/// Returns whether the field is known but has no effect with this value.
-pub(crate) fn is_unused(title: &str, field: &str, value: &Value) -> bool {
-    match (title, field) {
-        ("Volume", "subPath") => !matches!(value.as_str(), Some("" | "/")),
-        ("ContainersSpec", "nodes") => value.as_array().is_some_and(|nodes| !nodes.is_empty()),
-        _ => false,
-    }
 }
 
 /// Returns the aliases of an enumeration value.

@@ -1,4 +1,4 @@
-//! Stores guarded routes so that older versions refuse to serve them.
+//! Stores guarded routes so that older versions refuse to serve them, and reads the routes of those versions.
 //!
 //! A node that returns to an older binary ignores `allow` and `forwardAuth`. It does answer 503 for a
 //! route whose `httpauth` object is missing, so such a route is stored with one that cannot exist.
@@ -31,7 +31,28 @@ pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Rou
     for route in routes.iter_mut().filter(|route| needs_lock(route)) {
         route.auth.take_if(|it| *it == lock());
     }
+
+    for route in routes.iter_mut().filter(|route| route.has_https_target()) {
+        route.verify.get_or_insert(false);
+    }
     Ok(routes)
+}
+
+/// Gives `verify` this value in each route that leads to an HTTPS target and lacks it. `spec` is in JSON form.
+///
+/// That is `true` for what a user writes. It is `false` for what is stored: older versions verified
+/// nothing, and an upgrade must not take a site down.
+pub fn default_verify(spec: &mut Value, verifies: bool) {
+    let routes = spec.get_mut("routes").and_then(Value::as_array_mut);
+    let has_https_target = |route: &&mut Value| {
+        route["protocol"] == "https" && route["target"].as_str().is_some_and(|it| !it.is_empty())
+    };
+
+    for route in routes.into_iter().flatten().filter(has_https_target) {
+        if route["verify"].is_null() {
+            route["verify"] = verifies.into();
+        }
+    }
 }
 
 /// Locks or unlocks the guarded routes in the JSON form of a definition.

@@ -17,6 +17,7 @@ mod routes;
 mod schedules;
 
 pub use self::budget::RequestBudget;
+pub(crate) use self::routes::MAX_ROUTES;
 use crate::{
     definition::{Definition, Spec},
     issue::{Problem, Severity},
@@ -24,7 +25,7 @@ use crate::{
 };
 
 /// Returns all errors and warnings for a definition, in field order. The definition may be stored
-/// if no problem is an [error](Severity::Error).
+/// if no problem is an [error](Severity::Error), and it has no [new hazard](crate::new_hazard).
 pub fn validate(definition: &Definition) -> Vec<Problem> {
     validate_within(definition, &mut RequestBudget::default())
 }

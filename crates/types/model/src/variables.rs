@@ -1,4 +1,4 @@
-//! Masking of container inputs: variables, arguments, and the commands and requests of probes.
+//! Masking of container inputs: variables, arguments, log options, and the commands and requests of probes.
 //!
 //! These often contain passwords, for example `${DB_PASSWORD}` from `.env`. Viewers therefore see
 //! only the names, and the values are encrypted at rest.
@@ -15,7 +15,7 @@ use crate::{
 /// The specifications in a `containers` definition and, below, their fields that [`mask_variables`]
 /// may change.
 const SPECS: [&str; 2] = ["spec", "initContainer"];
-const MASKED_FIELDS: [&str; 12] = [
+const MASKED_FIELDS: [&str; 13] = [
     "envs",
     "configuration",
     "entrypoint",
@@ -28,6 +28,7 @@ const MASKED_FIELDS: [&str; 12] = [
     "jobs",
     "backup",
     "labels",
+    "logging",
 ];
 /// The labels of the object, which its containers get too.
 const LABELS_POINTER: &str = "/meta/labels";
@@ -149,6 +150,9 @@ fn mask_spec(spec: &mut Value) {
             ("envs", Value::Array(variables)) => variables.iter_mut().for_each(mask_variable),
             ("labels", labels) => mask_labels(labels),
             ("healthcheck", check) => mask_check(check),
+            ("logging", Value::Object(logging)) => {
+                logging.get_mut("options").into_iter().for_each(mask)
+            }
             ("backup", backup) if backup.is_object() => {
                 for command in Backup::COMMANDS {
                     backup.pointer_mut(command).into_iter().for_each(mask);
@@ -221,11 +225,17 @@ fn restore_field(field: &str, new: &mut Value, old: Option<&Value>, path: &str) 
     };
     match field {
         "envs" => listed(new, &|index, variable| restore_variable(index, variable, stored)),
-        "configuration" | "labels" => new.as_object_mut()?.iter_mut().find_map(|(name, value)| {
-            let stored = old.and_then(|old| old.get(name));
-            let is_masked = *value == MASK && (field != "labels" || is_command_label(name));
-            (is_masked && !replace(value, stored)).then(|| field_path(path, name))
-        }),
+        "configuration" | "labels" | "options" => {
+            new.as_object_mut()?.iter_mut().find_map(|(name, value)| {
+                let stored = old.and_then(|old| old.get(name));
+                let is_masked = *value == MASK && (field != "labels" || is_command_label(name));
+                (is_masked && !replace(value, stored)).then(|| field_path(path, name))
+            })
+        }
+        "logging" => {
+            let stored = old.and_then(|old| old.get("options"));
+            restore_field("options", new.get_mut("options")?, stored, &format!("{path}.options"))
+        }
         "readiness" | "liveness" => {
             listed(new, &|index, check| restore_check(index, check, stored))
         }
@@ -322,6 +332,7 @@ impl ContainersSpec {
         self.envs.iter().any(variable)
             || self.configuration.values().any(|value| value == MASK)
             || self.labels.iter().any(|(name, value)| value == MASK && is_command_label(name))
+            || self.logging.iter().flat_map(|it| it.options.values()).any(|value| value == MASK)
             || all(&self.entrypoint)
             || all(&self.args)
             || self.backup.iter().flat_map(|it| it.commands()).any(|it| all(it))
@@ -367,6 +378,7 @@ mod tests {
                 "ports": [{"container": "5432"}],
                 "configuration": {"pin": "hunter2", "a.b": "hunter2"},
                 "healthcheck": {"command": ["CMD", "hunter2"], "retries": 3},
+                "logging": {"driver": "splunk", "options": {"splunk-token": "hunter2"}},
             },
             "initContainer": {"image": "postgres", "envs": ["PASSWORD=hunter2"]},
         })
@@ -393,6 +405,7 @@ mod tests {
             "ports": [{"container": "5432"}],
             "configuration": {"pin": "******", "a.b": "******"},
             "healthcheck": {"command": ["******", "******"], "retries": 3},
+            "logging": {"driver": "splunk", "options": {"splunk-token": "******"}},
         });
         assert_eq!(masked()["spec"], spec);
         assert_eq!(masked()["meta"]["annotations"], json!({DOCKER_REQUEST: MASK, "a": "b"}));
@@ -491,6 +504,8 @@ mod tests {
             ("spec.healthcheck.retries", json!(3), json!(3)),
             ("initContainer", json!({"args": ["x"]}), json!({"args": ["******"]})),
             ("initContainer", json!("{\"args\": [\"x\"]... (300 bytes)"), json!("******")),
+            ("spec.logging.options.splunk-token", json!("x"), json!("******")),
+            ("spec.logging.driver", json!("splunk"), json!("splunk")),
             ("spec.ports[0].host", json!("80"), json!("80")),
             ("spec.replicas", json!(2), json!(2)),
             ("spec.labels.io.smr.jobs.a.command", json!("x"), json!("******")),

@@ -106,12 +106,12 @@ impl Anomaly {
                 "quote strings that begin with `!`, or preprocess the file with a tool that supports the tag",
             ),
             Self::Anchor => (
-                Severity::Warning,
+                Severity::Error,
                 "is empty because `&` starts a YAML anchor".to_owned(),
                 "quote strings that begin with `&`",
             ),
             Self::Null => (
-                Severity::Warning,
+                Severity::Error,
                 "is empty because YAML reads this value as null".to_owned(),
                 "quote it to use it as a string, or write `''`",
             ),

@@ -65,6 +65,7 @@ fn containers(spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
         routes.iter_mut().for_each(route);
         merge_slash_redirects(routes);
     }
+    crate::stored_routes::default_verify(spec, true);
 }
 
 /// Turns a redirect from `/app` to `/app/` into the `addSlash` of the route for `/app/`. Both have

@@ -5,12 +5,13 @@ use serde_json::{Map, Value};
 use super::{
     Document, canonical,
     node::{Content, Entry, Node, Position},
-    report::Reporter,
+    report::{Purpose, Reporter},
     walk::{Walk, field_path, truncate_for_message},
 };
 use crate::{
     definition::{Definition, Owner},
-    issue::Severity,
+    hazard::hazards,
+    issue::{Problem, Severity},
     kind::{Kind, UnknownKind},
     shape::{self, same_word},
     spelling,
@@ -29,6 +30,8 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
     };
     let envelope = Envelope::new(entries, &mut walk);
     let kind = envelope.kind(node, &mut walk);
+    walk.kind = kind;
+    envelope.unknown.iter().for_each(|entry| report_unknown(entry, &mut walk));
     // A document without a kind might be a secret, so its values are never shown.
     walk.confidential = kind.is_none_or(Kind::is_confidential);
     for (name, entry) in &envelope.entries {
@@ -72,7 +75,16 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
             return None;
         }
     };
-    for problem in validate_within(&definition, &mut report.budget) {
+    let mut problems = validate_within(&definition, &mut report.budget);
+    if report.purpose == Purpose::Apply {
+        problems.extend(hazards(&definition).into_iter().map(|hazard| Problem {
+            severity: Severity::Error,
+            path: hazard.path,
+            message: hazard.message,
+            hint: hazard.hint.to_owned(),
+        }));
+    }
+    for problem in problems {
         if report.failed_at(&problem.path) {
             continue;
         }
@@ -98,22 +110,30 @@ pub(super) fn nearest_position(
     }
 }
 
+/// Reports an entry beside `kind` and `spec`. Those that begin with `x-` hold YAML anchors.
+fn report_unknown(entry: &Entry, walk: &mut Walk<'_>) {
+    let suggestion = nearest(&entry.key, FIELDS).filter(|name| *name != "state");
+    let correction = suggestion.map(|name| format!("did you mean `{name}`?"));
+    let correction = correction.or_else(|| walk.proper_place(&entry.key));
+
+    let correction = correction.filter(|_| !entry.key.starts_with("x-"));
+    let fields = format!("fields: {}", FIELDS.join(", "));
+    walk.report_unknown(entry, &field_path("", &entry.key), correction, fields);
+}
+
 /// The entries of a document, under their canonical names.
 struct Envelope<'a> {
     entries: Vec<(&'static str, &'a Entry)>,
+    unknown: Vec<&'a Entry>,
 }
 
 impl<'a> Envelope<'a> {
     fn new(entries: &'a [Entry], walk: &mut Walk<'_>) -> Self {
         let mut known: Vec<(&'static str, &Entry)> = Vec::new();
+        let mut unknown = Vec::new();
         for entry in entries {
             let Some(name) = FIELDS.into_iter().find(|f| same_word(f, &entry.key)) else {
-                let hint = match nearest(&entry.key, FIELDS) {
-                    Some(name) => format!("did you mean `{name}`?"),
-                    None => format!("fields: {}", FIELDS.join(", ")),
-                };
-                let message = "unknown field, ignored".to_owned();
-                walk.report.warning(entry.position, &field_path("", &entry.key), message, hint);
+                unknown.push(entry);
                 continue;
             };
             if let Some((_, first)) = known.iter().find(|(n, _)| *n == name) {
@@ -123,7 +143,7 @@ impl<'a> Envelope<'a> {
             }
             known.push((name, entry));
         }
-        Self { entries: known }
+        Self { entries: known, unknown }
     }
 
     /// Returns the value of a field, unless absent or null.
@@ -165,9 +185,10 @@ impl<'a> Envelope<'a> {
         walk.positions.insert("prefix".to_owned(), node.position);
         let prefix = spelling::prefix(&written);
         if spelling::is_word(&written) {
-            let message = format!("`{written}` has no version and is read as `{prefix}`");
-            let hint = "omit the prefix, or add a version, as in `example.com/v1`";
-            walk.report_at(Severity::Warning, "prefix", message, hint);
+            let message =
+                format!("`{written}` has no version, so it would name the object of `{prefix}`");
+            let hint = "omit the prefix, or add a version, as in `example.com/v1`".to_owned();
+            walk.report.refusal(node.position, "prefix", message, hint);
         }
         Some(prefix)
     }

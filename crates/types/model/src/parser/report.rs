@@ -8,9 +8,21 @@ use crate::{
     visible::escape_invisible,
 };
 
+/// What the definitions are read for, which decides what is refused.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A user's file is applied.
+    Apply,
+    /// The input may repeat a stored definition, so its hazards are left to [`new_hazard`](crate::new_hazard).
+    Change,
+    /// Only the keys count. A file that an earlier version applied must still remove its objects.
+    Removal,
+}
+
 /// Collects issues and tags them with the current source and document.
 pub(super) struct Reporter {
     source: SourceName,
+    pub(super) purpose: Purpose,
     /// The document being read, counted from 1.
     pub(super) document: usize,
     /// The ports and patterns of the documents read so far.
@@ -21,10 +33,11 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn new(source: &SourceName) -> Self {
+    pub(super) fn new(source: &SourceName, purpose: Purpose) -> Self {
         let budget = crate::RequestBudget::default();
         Self {
             source: source.clone(),
+            purpose,
             document: 1,
             budget,
             issues: Vec::new(),
@@ -34,6 +47,13 @@ impl Reporter {
 
     pub(super) fn error(&mut self, at: Position, path: &str, message: String, hint: String) {
         self.add(Severity::Error, at, path, message, hint);
+    }
+
+    /// Reports an error about something that earlier versions accepted.
+    pub(super) fn refusal(&mut self, at: Position, path: &str, message: String, hint: String) {
+        if self.purpose != Purpose::Removal {
+            self.error(at, path, message, hint);
+        }
     }
 
     pub(super) fn warning(&mut self, at: Position, path: &str, message: String, hint: String) {

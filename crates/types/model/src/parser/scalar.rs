@@ -64,14 +64,9 @@ impl Walk<'_> {
         };
         if self.is_data()
             && *plain
-            && let Ok(decimal) = text.parse()
+            && let Ok(decimal) = text.parse::<u32>()
             && decimal <= mode::MAX_MODE
         {
-            if let Some(octal) = mode::intended_octal(decimal) {
-                let message = format!("{decimal} is the mode 0{decimal:o}");
-                let hint = format!("for 0{octal:o} write {octal}, or \"0{octal:o}\" in quotes");
-                self.report.warning(node.position, path, message, hint);
-            }
             return Some(Value::Number(decimal.into()));
         }
         match mode::parse(text.trim()) {
@@ -120,5 +115,22 @@ impl Walk<'_> {
         }
         self.type_mismatch(node, path, "one of the allowed values", &allowed);
         None
+    }
+}
+
+/// Returns a number in a patch that was meant as an octal file mode, such as 644. JSON has only decimal
+/// numbers. The patched definition cannot be checked instead, because a stored mode may look the same.
+pub fn ambiguous_mode(patch: &Value) -> Option<u32> {
+    let in_field = |(name, value): (&String, &Value)| match value.as_u64() {
+        Some(number) if name == "permissions" || name == "mode" => {
+            u32::try_from(number).ok().filter(|it| mode::intended_octal(*it).is_some())
+        }
+        _ => ambiguous_mode(value),
+    };
+
+    match patch {
+        Value::Array(items) => items.iter().find_map(ambiguous_mode),
+        Value::Object(fields) => fields.iter().find_map(in_field),
+        _ => None,
     }
 }

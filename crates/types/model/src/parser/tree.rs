@@ -7,7 +7,7 @@ use crate::issue::{Issue, Severity, SourceName};
 
 /// Returns the non-empty documents of `text` and any YAML errors.
 pub fn read(text: &str, source: &SourceName) -> (Vec<Node>, Vec<Issue>) {
-    let mut report = Reporter::new(source);
+    let mut report = Reporter::new(source, super::Purpose::Apply);
     let documents = load::load(text, &mut report).into_iter().map(|document| document.node);
     (documents.collect(), report.into_issues())
 }
@@ -21,7 +21,7 @@ pub fn issue(
     message: &str,
     hint: &str,
 ) -> Issue {
-    let mut report = Reporter::new(source);
+    let mut report = Reporter::new(source, super::Purpose::Apply);
     report.add(severity, at, path, message.to_owned(), hint.to_owned());
     report.into_issues().remove(0)
 }

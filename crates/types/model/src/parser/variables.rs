@@ -49,7 +49,7 @@ impl fmt::Debug for Variable {
 /// # Errors
 /// Returns all issues with their positions.
 pub fn parse_variables(text: &str, source: &SourceName) -> Result<Variables, Vec<Issue>> {
-    let mut report = Reporter::new(source);
+    let mut report = Reporter::new(source, super::Purpose::Apply);
     let mut documents = load(text, &mut report).into_iter().map(|document| document.node);
     let variables = match documents.next().map(|node| (node.position, node.content)) {
         None => Variables::new(),

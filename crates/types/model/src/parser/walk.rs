@@ -9,13 +9,14 @@ use super::{
     document::nearest_position,
     foreign::{self, Rewritten},
     node::{Content, Entry, Node, Position},
-    report::Reporter,
+    report::{Purpose, Reporter},
     syntax::missing_colon,
 };
 use crate::{
     issue::Severity,
+    kind::Kind,
     quantity::{Bytes, Cpus, GoDuration},
-    shape::{Field, ObjectShape, Shape},
+    shape::{self, Field, ObjectShape, Shape},
     spelling::{self, Foreign},
     suggest::nearest,
     visible::escape_invisible,
@@ -29,6 +30,8 @@ pub(super) struct Walk<'a> {
     pub(super) report: &'a mut Reporter,
     /// Canonical path to position, for messages about fields that parsed.
     pub(super) positions: BTreeMap<String, Position>,
+    /// The kind of the document, once it is known.
+    pub(super) kind: Option<Kind>,
     /// Whether values must not be shown.
     pub(super) confidential: bool,
     /// Whether the input is structured data rather than source text. It may be a stored definition,
@@ -40,7 +43,7 @@ impl<'a> Walk<'a> {
     /// Creates a walker for `document`.
     pub(super) fn new(report: &'a mut Reporter, document: &Node) -> Self {
         let is_data = document.position == Position::default();
-        Self { report, positions: BTreeMap::new(), confidential: false, is_data }
+        Self { report, positions: BTreeMap::new(), kind: None, confidential: false, is_data }
     }
 
     /// Returns whether the input is structured data rather than source text.
@@ -127,7 +130,6 @@ impl<'a> Walk<'a> {
                 }
             };
             if let Some(value) = value {
-                self.warn_unused(entry, &inner, object, field, &value);
                 out.insert(field.name.clone(), value);
             }
         }
@@ -175,27 +177,53 @@ impl<'a> Walk<'a> {
     }
 
     fn unknown(&mut self, entry: &Entry, at: &str, object: &ObjectShape) {
+        let (title, written) = (object.title.as_str(), entry.key.as_str());
         let names = || object.fields.iter().map(|f| f.name.as_str());
-        let suggestion = spelling::suggested_field(&object.title, &entry.key)
-            .or_else(|| nearest(&entry.key, names()));
-        let hint = match suggestion {
-            Some(name) => format!("did you mean `{name}`?"),
-            None if object.title == "DataSpec" => {
-                "nest `data:` under `spec:`, and the values under `data:`".to_owned()
-            }
-            None => fields(object),
-        };
-        // In a data object, entries outside `data` would be lost, so that is an error.
-        let is_critical = match suggestion {
-            Some(name) => spelling::is_critical_field(&object.title, name),
-            None => object.title == "DataSpec",
-        };
-        if is_critical || spelling::is_meant_as_guard(&object.title, &entry.key) {
-            self.report.error(entry.position, at, "unknown field".to_owned(), hint);
-        } else {
-            let message = "unknown field, ignored".to_owned();
-            self.report.warning(entry.position, at, message, hint);
+        let suggestion = spelling::suggested_field(title, written)
+            .or_else(|| nearest(written, names()))
+            .or_else(|| spelling::field_within(written, names()));
+        let suggestion = suggestion.map(|name| format!("did you mean `{name}`?"));
+
+        if spelling::is_harmless(title, written) {
+            return self.report_unknown(entry, at, None, suggestion.unwrap_or_default());
         }
+
+        let correction = match suggestion {
+            // In a data object, entries outside `data` would be lost.
+            None if title == "DataSpec" => {
+                Some("nest `data:` under `spec:`, and the values under `data:`".to_owned())
+            }
+            None => self.proper_place(written),
+            suggestion => suggestion,
+        };
+        let is_guard = spelling::is_meant_as_guard(title, written);
+        let correction = correction.or_else(|| is_guard.then(|| fields(object)));
+        self.report_unknown(entry, at, correction, fields(object));
+    }
+
+    /// Reports an unknown field. One with a `correction` was meant to have an effect, so it is an error.
+    pub(super) fn report_unknown(
+        &mut self,
+        entry: &Entry,
+        at: &str,
+        correction: Option<String>,
+        hint: String,
+    ) {
+        match correction {
+            Some(hint) => self.report.refusal(entry.position, at, "unknown field".to_owned(), hint),
+            None => {
+                self.report.warning(entry.position, at, "unknown field, ignored".to_owned(), hint)
+            }
+        }
+    }
+
+    /// Returns a hint if the kind has this field at another depth, as after a wrong indentation.
+    pub(super) fn proper_place(&self, written: &str) -> Option<String> {
+        /// Many objects have these, so they tell nothing about the writer's intent.
+        const COMMON: [&str; 5] = ["group", "key", "name", "prefix", "type"];
+
+        let spec = shape::spec(self.kind?).object().filter(|_| !COMMON.contains(&written))?;
+        Some(format!("did you mean `spec.{}`?", spec.path_of(written)?))
     }
 
     /// Reports an issue for a field that was already parsed.
@@ -220,6 +248,9 @@ impl<'a> Walk<'a> {
     }
 
     fn report_anomaly(&mut self, anomaly: &Anomaly, node: &Node, path: &str) -> bool {
+        if self.report.purpose == Purpose::Removal && !matches!(anomaly, Anomaly::Tag { .. }) {
+            return true;
+        }
         let (severity, message, hint) = anomaly.describe(self.confidential);
         self.report.add(severity, node.position, path, message, hint);
         severity != Severity::Error
@@ -243,20 +274,6 @@ impl<'a> Walk<'a> {
                     self.check_nested_anomalies(&entry.value, &path);
                 }
             }
-        }
-    }
-
-    fn warn_unused(
-        &mut self,
-        entry: &Entry,
-        path: &str,
-        object: &ObjectShape,
-        field: &Field,
-        value: &Value,
-    ) {
-        if spelling::is_unused(&object.title, &field.name, value) {
-            let message = "is accepted but has no effect".to_owned();
-            self.report.warning(entry.position, path, message, String::new());
         }
     }
 

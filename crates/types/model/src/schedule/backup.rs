@@ -6,17 +6,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smr_values::quantity::GoDuration;
 
-use super::{DataJob, Overlap, Schedule, spec::is_default};
-use crate::url_login::has_slash_in_password;
+use super::{DataJob, Overlap, Schedule, pipes::has_unchecked_pipe, spec::is_default};
+use crate::{is_same_path, spec::ContainersSpec, url_login::has_slash_in_password};
 
 /// The image of a target that names none, and that of earlier versions, for nodes without a registry.
 const RESTIC_IMAGES: [&str; 2] = ["restic/restic:0.18.1", "restic/restic:0.18.0"];
-/// A shell reports only the exit code of the last command, and gzip succeeds without input.
-const UNCHECKED_PIPE: Mistake = (
-    "dump",
-    "has a pipe, so a failed dump could count as a backup",
-    "restic compresses by itself; or begin with `set -o pipefail;`",
-);
 /// The prefixes of restic's backends.
 const BACKENDS: [&str; 8] = ["s3:", "sftp:", "rest:", "b2:", "azure:", "gs:", "swift:", "rclone:"];
 
@@ -154,16 +148,6 @@ pub(crate) fn that_apply<const N: usize>(
     all.into_iter().filter(|it| it.0).map(|it| it.1)
 }
 
-/// Returns the position and spelling of the shell's `-c`, if a command has a pipe without `pipefail`.
-fn unchecked_pipe(command: &[String]) -> Option<(usize, &str)> {
-    let is_command_flag =
-        |word: &String| word.starts_with('-') && !word.starts_with("--") && word.contains('c');
-    let flag = command.iter().position(is_command_flag)?;
-    let has_pipe = command.get(flag + 1)?.replace("||", "").contains('|');
-    let is_checked = command.iter().any(|word| word.contains("pipefail"));
-    (has_pipe && !is_checked).then_some((flag, &command[flag]))
-}
-
 impl BackupMode {
     /// Returns the serialized name.
     pub fn as_str(self) -> &'static str {
@@ -190,13 +174,21 @@ impl Backup {
         self.to.split_once('/').unwrap_or_default()
     }
 
+    fn excludes(&self, mount_point: &str) -> bool {
+        self.exclude.iter().any(|path| is_same_path(path, mount_point))
+    }
+
     /// Returns the longest pause.
     pub fn pause_limit(&self) -> Duration {
         self.max_pause.map_or(Duration::from_secs(30), |it| it.0)
     }
 
-    /// Returns the snapshots to keep.
+    /// Returns the snapshots to keep. With an unchecked pipe that is all of them, because empty dumps
+    /// would displace the good ones.
     pub fn retention(&self) -> Keep {
+        if has_unchecked_pipe(&self.dump) || has_unchecked_pipe(&self.load) {
+            return Keep::default();
+        }
         self.keep.unwrap_or(Keep { last: 3, daily: 7, weekly: 4, monthly: 6, ..Keep::default() })
     }
 
@@ -226,18 +218,9 @@ impl Backup {
         has("psql") && !has("ON_ERROR_STOP")
     }
 
-    /// Returns what may spoil a backup, but works in released versions, and so cannot be refused.
+    /// Returns what may make a restore fail. The restore itself then names the cause, and keeps the data.
     pub fn risks(&self) -> impl Iterator<Item = Mistake> {
         that_apply([
-            (
-                unchecked_pipe(&self.load).is_some(),
-                (
-                    "load",
-                    "has a pipe, so a failed load could count as a restore",
-                    "begin with `set -o pipefail;`",
-                ),
-            ),
-            (unchecked_pipe(&self.dump).is_some_and(|flag| flag != (1, "-c")), UNCHECKED_PIPE),
             (
                 self.load.iter().any(|word| word.contains(".rdb")),
                 (
@@ -266,7 +249,6 @@ impl Backup {
         let needs_dump = "write `mode: dump`, or remove it";
         let is_pattern = |text: &String| !text.is_empty() && !text.contains('\n');
         that_apply([
-            (unchecked_pipe(&self.dump) == Some((1, "-c")), UNCHECKED_PIPE),
             (
                 !is_name(group) || !is_name(name),
                 ("to", "is not a target", "write `GROUP/NAME` of a `backuptarget`"),
@@ -306,6 +288,30 @@ impl Backup {
                 ("exclude", "is invalid", "write up to 100 patterns of one line each"),
             ),
         ])
+    }
+}
+
+impl ContainersSpec {
+    /// Returns the mount points of the declared volumes that a dump would have to stand for.
+    pub(crate) fn volumes_of_dump(&self) -> Vec<&str> {
+        let Some(backup) = self.backup.as_ref().filter(|it| !it.dump.is_empty()) else {
+            return Vec::new();
+        };
+        let with_data = self.volumes.iter().filter(|it| !it.read_only && self.is_pinned_by(it));
+        with_data.map(|it| it.mount_point.as_str()).filter(|it| !backup.excludes(it)).collect()
+    }
+
+    /// Returns whether the backup is a dump that may lack the volume at this path. A dump stands for one
+    /// volume, and nothing tells which of several that is.
+    pub fn dump_may_lack(&self, mount_point: &str) -> bool {
+        let Some(backup) = self.backup.as_ref().filter(|it| !it.dump.is_empty()) else {
+            return false;
+        };
+        match self.volumes_of_dump()[..] {
+            [] => backup.excludes(mount_point),
+            [only] => !is_same_path(only, mount_point),
+            _ => true,
+        }
     }
 }
 

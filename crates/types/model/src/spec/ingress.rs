@@ -107,9 +107,16 @@ pub struct Route {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_body: Option<Bytes>,
     /// `h2c` uses HTTP/2 for all requests to the container. By default, only gRPC requests do.
-    /// `https` uses TLS, without verifying the certificate of the container or `target`.
+    /// `https` uses TLS. The certificate of a `target` is verified, and that of a container is not.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protocol: Option<RouteProtocol>,
+    /// `false` accepts any certificate from a `target` with `protocol: https`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify: Option<bool>,
+    /// The CA of a `target` with `protocol: https`, or its self-signed certificate, in PEM. The public
+    /// CAs and those of the node are trusted when absent.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub ca_certificate: String,
     /// Keeps a browser on the same replica, with a cookie.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub sticky: bool,
@@ -164,7 +171,7 @@ pub struct ForwardAuth {
 pub enum RouteProtocol {
     /// HTTP/2 without TLS.
     H2c,
-    /// HTTP/1.1 over TLS, and HTTP/2 for gRPC. Any certificate is accepted.
+    /// HTTP/1.1 over TLS, and HTTP/2 for gRPC.
     Https,
 }
 

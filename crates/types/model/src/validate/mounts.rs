@@ -126,11 +126,7 @@ fn source(volume: &Volume, path: &str, problems: &mut Problems) {
                 problems.error(format!("{path}.name"), message, "");
             }
         }
-        VolumeType::Tmpfs => {
-            if !volume.host_path.is_empty() {
-                problems.warning(format!("{path}.hostPath"), "has no effect on `tmpfs`", "");
-            }
-        }
+        VolumeType::Tmpfs => {}
         VolumeType::Files => {
             names::name(&volume.name, &format!("{path}.name"), false, problems);
             if !volume.host_path.is_empty() {

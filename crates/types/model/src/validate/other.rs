@@ -19,6 +19,12 @@ const MIN_MTU: u16 = 576;
 const MAX_VALUE_BYTES: usize = 1 << 20;
 
 pub(super) fn data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
+    if let Some((key, _)) = spec.data.iter().find(|(_, value)| *value == crate::OMITTED_SECRET) {
+        let hint = "convert with `--reveal` or `-o DIR`, or apply the Compose file itself";
+        let message = "is masked, because `convert` has printed it";
+        problems.error(field_path("spec.data", key), message, hint);
+    }
+
     binary_data(kind, spec, problems);
     for (key, value) in &spec.data {
         let path = field_path("spec.data", key);
@@ -315,10 +321,6 @@ pub(super) fn httpauth(spec: &HttpauthSpec, problems: &mut Problems) {
         let hint = "`htpasswd -nB NAME` prints a line; a Compose file writes each `$` as `$$`, a definition does not";
         problems.error("spec.htpasswd", format!("entry {} {problem}", index + 1), hint);
         break;
-    }
-    if crate::htpasswd::check_hash(&spec.password).is_ok() {
-        let message = "looks like a hash, but is taken as the password itself";
-        problems.warning("spec.password", message, "write `htpasswd: NAME:HASH` instead");
     }
 
     if spec.username.is_empty() {

@@ -56,19 +56,12 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
 
 fn spread(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     let Some(spread) = &spec.spread else { return };
-    let path = format!("{root}.spread.agents");
-    match spread.spread {
-        SpreadKind::Specific if spread.agents.is_empty() => {
-            problems.error(
-                path,
-                "is missing",
-                "`specific` requires node IDs; list them, or use `uniform`",
-            );
-        }
-        SpreadKind::Uniform if !spread.agents.is_empty() => {
-            problems.warning(path, "has no effect with `uniform`", "");
-        }
-        _ => {}
+    if spread.spread == SpreadKind::Specific && spread.agents.is_empty() {
+        problems.error(
+            format!("{root}.spread.agents"),
+            "is missing",
+            "`specific` requires node IDs; list them, or use `uniform`",
+        );
     }
     let mut seen = BTreeSet::new();
     for (index, agent) in spread.agents.iter().enumerate() {

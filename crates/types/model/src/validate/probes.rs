@@ -61,14 +61,8 @@ fn check_probe(probe: &Probe, path: &str, problems: &mut Problems) {
             "defines no check",
             "set one of `command`, `url`, `tcp` or (for readiness) `healthcheck`",
         ),
-        // Upstream gives `command` precedence over `url`.
-        ["command", "url"] => {
-            problems.warning(
-                path,
-                "`url` has no effect when `command` is set",
-                "set only one of them",
-            );
-        }
+        // A hazard, because stored definitions have it.
+        ["command", "url"] => {}
         many => {
             let message = format!("has {}", many.join(" and "));
             problems.error(

@@ -1,19 +1,12 @@
 //! Validation of a route's `allow`, `forwardAuth` and `headers`.
 
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, Ipv4Addr},
-};
+use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use super::{
     Problems, is_template, ports,
     routes::{MAX_URL_LEN, is_dns_name},
 };
-use crate::{
-    ports::PortRange,
-    routes::Redirect,
-    spec::{ContainersSpec, Port, Route},
-};
+use crate::{routes::Redirect, spec::Route};
 
 const MAX_HEADERS: usize = 32;
 const MAX_NAME_LEN: usize = 128;
@@ -36,13 +29,6 @@ const RESERVED: [&str; 11] = [
 
 pub(super) fn all(route: &Route, at: &str, problems: &mut Problems) {
     ports::allow(&route.allow, at, problems);
-    if let Some(all) =
-        route.allowed_networks().into_iter().flatten().find(|it| it.prefix_len() == 0)
-        && !route.has_login()
-    {
-        let hint = "list the networks of your visitors, or remove `allow`";
-        problems.warning(format!("{at}.allow"), format!("`{all}` admits everybody"), hint);
-    }
 
     if let Some(check) = &route.forward_auth {
         let at = format!("{at}.forwardAuth");
@@ -71,37 +57,6 @@ pub(super) fn all(route: &Route, at: &str, problems: &mut Problems) {
                 "use a literal value or a pack variable",
             );
         }
-    }
-}
-
-/// Warns if strangers reach the port of a guarded route directly.
-pub(super) fn bypassing_ports(
-    route: &Route,
-    spec: &ContainersSpec,
-    at: &str,
-    problems: &mut Problems,
-) {
-    let guarded_port = route.container_port(&spec.ports);
-    let Some(number) = guarded_port.filter(|_| route.is_guarded() && route.uses_replicas()) else {
-        return;
-    };
-
-    let is_open = |(port, range): &(&Port, PortRange)| {
-        let address = range.host_ip.trim_matches(['[', ']']).parse::<IpAddr>();
-        range.protocol == crate::Protocol::Tcp
-            && range.container.contains(&number)
-            && !port.host.is_empty()
-            && port.allow.is_empty()
-            && !address.is_ok_and(|it| it.is_loopback())
-    };
-    if let Some((port, _)) = crate::port_ranges(&spec.ports).find(is_open) {
-        let message = format!(
-            "the published port `{}` bypasses the guard of `{}`: everybody who reaches a node is served",
-            port.host,
-            route.key()
-        );
-        let hint = "a route needs no published port; remove it, or bind it to `127.0.0.1`";
-        problems.warning(at, message, hint);
     }
 }
 

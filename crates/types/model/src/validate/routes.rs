@@ -9,9 +9,11 @@ use crate::{
 };
 
 /// Maximum number of routes per object.
-const MAX_ROUTES: usize = 100;
+pub(crate) const MAX_ROUTES: usize = 100;
 /// Maximum length of a host name (RFC 1035).
 const MAX_HOST_LEN: usize = 253;
+/// Maximum length of `caCertificate`. The status of every replica has a copy.
+const MAX_CA_LEN: usize = 8 << 10;
 /// Maximum length of `path` and of `redirect`.
 pub(super) const MAX_URL_LEN: usize = 1024;
 
@@ -35,8 +37,8 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         path(route, &at, problems);
         destination(route, spec, &at, problems);
         security(route, &at, problems);
+        verification(route, &at, problems);
         super::route_guards::all(route, &at, problems);
-        super::route_guards::bypassing_ports(route, spec, &at, problems);
         duplicates(route, &spec.routes[..index], &at, problems);
         if is_redirect_loop(route, &routes) {
             let message = format!("`{}` redirects back to this route", route.redirect);
@@ -254,6 +256,33 @@ fn security(route: &Route, at: &str, problems: &mut Problems) {
         let message = "the password is sent unencrypted with `tls: off`";
         problems.warning(format!("{at}.auth"), message, "");
     }
+}
+
+/// Validates how the certificate of a `target` is checked.
+fn verification(route: &Route, at: &str, problems: &mut Problems) {
+    let (ca, ca_path) = (&route.ca_certificate, format!("{at}.caCertificate"));
+
+    if !route.has_https_target() {
+        let asked = [("verify", route.verify == Some(true)), ("caCertificate", !ca.is_empty())];
+        for (field, _) in asked.into_iter().filter(|(_, is_set)| *is_set) {
+            let message = "needs a `target` with `protocol: https`";
+            let hint = "the certificates of containers are not verified";
+            problems.error(format!("{at}.{field}"), message, hint);
+        }
+    } else if ca.len() > MAX_CA_LEN {
+        problems.error(ca_path, "is longer than 8 KiB", "give only the CA of this target");
+    } else if !ca.is_empty() && route.verify == Some(false) {
+        problems.error(ca_path, "cannot be combined with `verify: false`", "remove one of the two");
+    } else if !ca.is_empty() && !is_pem_of_certificates(ca) {
+        let hint =
+            "write `|` after the field name, and then the lines of the PEM file, without a key";
+        problems.error(ca_path, "is not a list of certificates in PEM", hint);
+    }
+}
+
+fn is_pem_of_certificates(text: &str) -> bool {
+    let mut headers = text.lines().map(str::trim).filter(|it| it.contains("-----BEGIN")).peekable();
+    headers.peek().is_some() && headers.all(|it| it == "-----BEGIN CERTIFICATE-----")
 }
 
 fn duplicates(route: &Route, earlier: &[Route], at: &str, problems: &mut Problems) {

@@ -24,18 +24,6 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         for (field, message, hint) in backup.mistakes() {
             problems.error(format!("{path}.{field}"), message, hint);
         }
-        let is_excluded =
-            |path: &str| backup.exclude.iter().any(|it| crate::is_same_path(it, path));
-        let covered = spec
-            .volumes
-            .iter()
-            .filter(|it| !it.read_only && spec.is_pinned_by(it) && !is_excluded(&it.mount_point));
-        if !backup.dump.is_empty() && covered.count() > 1 {
-            let message =
-                "saves only what `dump` prints, but several volumes would count as backed up";
-            let hint = "`mode: pause` saves all their files; or list the paths that the dump lacks in `exclude`";
-            problems.warning(format!("{path}.mode"), message, hint);
-        }
         for (field, message, hint) in backup.risks() {
             problems.warning(format!("{path}.{field}"), message, hint);
         }
@@ -131,10 +119,6 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
 pub(super) fn backup_target(spec: &BackupTargetSpec, problems: &mut Problems) {
     for (field, message, hint) in spec.mistakes() {
         problems.error(format!("spec.{field}"), message, hint);
-    }
-    if spec.url.starts_with("rclone:") && spec.image.is_empty() {
-        let hint = "set `image` to one with restic and rclone";
-        problems.warning("spec.url", "needs rclone, which the default image lacks", hint);
     }
     if spec.is_directory() {
         let hint = "its backups are lost with that node, unless it is a mounted share";

@@ -71,7 +71,7 @@ spec:
     - name: mysql-data
       type: volume
       mountPoint: /var/lib/mysql
-      subPath: /data
+      subPath: /
 ---
 kind: containers
 meta: {group: nginx, name: nginx}

@@ -124,10 +124,8 @@ fn stored_modes_are_not_reinterpreted() {
         ]
     );
     value["spec"]["resources"][0]["permissions"]["permissions"] = 644.into();
-    let (definition, output) = read(&value);
-    assert!(canonical_json(&definition).contains("\"permissions\":644"));
-    let expected = "644 is the mode 01204; for 0644 write 420, or \"0644\" in quotes";
-    assert!(output.iter().any(|output| output.ends_with(expected)), "{output:?}");
+    assert!(canonical_json(&read(&value).0).contains("\"permissions\":644"));
+    assert_eq!(smr_model::ambiguous_mode(&value), Some(644));
 }
 
 #[test]
@@ -210,7 +208,7 @@ fn invisible_characters_are_reported() {
 #[test]
 fn documented_definitions_are_accepted() {
     let (definitions, warnings) = taken(
-        "kind: Volume\nprefix: staging\nmeta: {group: shop, name: data}\nspec: {driver: local}\n---\n\
+        "kind: Volume\nmeta: {group: shop, name: data}\nspec: {driver: local}\n---\n\
          kind: gitops\nprefix: simplecontainers.io/v1\nmeta: {group: shop, name: apps}\nspec:\n  \
          repoURL: git@git.shop.example/team/apps.git\n  directoryPath: ./apps\n  \
          certKeyRef: {prefix: simplecontainers.io/v1, group: shop, name: key}\n  \
@@ -221,5 +219,5 @@ fn documented_definitions_are_accepted() {
     assert_eq!(definitions[0].prefix, "simplecontainer.io/v1");
     assert!(canonical_json(&definitions[1]).contains("git@git.shop.example:team/apps.git"));
     assert!(canonical_json(&definitions[2]).contains("\"entrypoint\":[\"/bin/sh\",\"-c\"]"));
-    assert_eq!(warnings.len(), 4, "{warnings:?}");
+    assert_eq!(warnings.len(), 3, "{warnings:?}");
 }

@@ -59,3 +59,25 @@ fn a_guard_that_cannot_work_is_an_error() {
         assert!(message.contains(error), "{fields}: {message}");
     }
 }
+
+#[test]
+fn a_new_https_target_is_verified_and_a_stored_one_says_that_it_is_not() {
+    let written = serde_json::json!({
+        "kind": "containers", "meta": {"group": "a", "name": "b"},
+        "spec": {"image": "i", "routes": [{"host": "a.test", "target": "nas:443", "protocol": "https"}]},
+    });
+    let route = |definition: &smr_model::Definition| match &definition.spec {
+        smr_model::Spec::Containers(spec, _) => spec.routes[0].clone(),
+        _ => unreachable!(),
+    };
+    let parse = |value| smr_model::parse_value(value, &"a".into()).documents.remove(0).definition;
+
+    let new = parse(&written);
+    assert!(route(&new).verifies_target());
+    assert_eq!(new.fields_requiring(smr_model::Feature::SafeDefaults), ["spec.routes[0].verify"]);
+
+    // A scale parses the stored definition again.
+    let stored: smr_model::Definition = serde_json::from_value(written.clone()).unwrap();
+    let encoded = serde_json::to_value(&stored).unwrap();
+    assert_eq!(route(&parse(&encoded)).verify, Some(false));
+}

@@ -37,7 +37,6 @@ fn upstream_shapes_have_warnings_only() {
         warnings,
         [
             "sample.yaml:39:3 (document 4): meta.label: unknown field, ignored; did you mean `labels`?",
-            "sample.yaml:74:7 (document 4): spec.volumes[0].subPath: is accepted but has no effect",
             "sample.yaml:123:3 (document 8): spec.data: unknown field, ignored; fields: engineName, driver, \
              driver_opts",
         ]

@@ -55,7 +55,7 @@ fn parse_fields(fields: &str) -> smr_model::Parsed {
 }
 
 #[test]
-fn commands_that_may_not_do_their_work_get_a_warning() {
+fn commands_that_may_not_do_their_work_are_refused_or_get_a_warning() {
     let backup = |dump: &str| format!("backup: {{to: a/b, mode: dump, load: cat, dump: {dump}}}");
     let job = |more: &str| {
         format!("entrypoint: [serve], jobs: [{{name: a, cron: '@daily', command: x, {more}}}]")
@@ -73,8 +73,11 @@ fn commands_that_may_not_do_their_work_get_a_warning() {
         (job("entrypoint: []"), None),
     ] {
         let parsed = parse_fields(&fields);
-        assert_eq!(parsed.errors().count(), 0, "{fields}");
-        assert_eq!(parsed.warnings().next().map(|it| it.path.as_str()), expected, "{fields}");
+        assert_eq!(parsed.issues.first().map(|it| it.path.as_str()), expected, "{fields}");
+
+        // These fail by themselves, and name the cause.
+        let may_stay = expected.is_none() || fields.contains(".rdb") || fields.contains("jobs");
+        assert_eq!(parsed.has_errors(), !may_stay, "{fields}");
     }
 }
 
@@ -85,4 +88,40 @@ fn what_an_older_node_would_misread_requires_the_feature() {
     );
     let fields = parsed.documents[0].definition.fields_requiring(smr_model::Feature::JobOptions);
     assert_eq!(fields, ["spec.jobs[0].entrypoint", "spec.jobs[1].cron"]);
+}
+
+fn stored_spec(volumes: &[&str], backup: serde_json::Value) -> smr_model::spec::ContainersSpec {
+    let volume =
+        |path: &&str| serde_json::json!({"type": "volume", "name": &path[1..], "mountPoint": path});
+    let volumes: Vec<_> = volumes.iter().map(volume).collect();
+    serde_json::from_value(serde_json::json!({"image": "i", "volumes": volumes, "backup": backup}))
+        .unwrap()
+}
+
+#[test]
+fn a_stored_dump_with_an_unchecked_pipe_expires_no_snapshot() {
+    let keeps_all = |dump: &str| {
+        let spec =
+            stored_spec(&[], serde_json::json!({"dump": ["sh", "-ec", dump], "keep": {"last": 1}}));
+        spec.backup.unwrap().retention() == Default::default()
+    };
+    assert!(keeps_all("dump | gzip"));
+    assert!(!keeps_all("set -o pipefail; dump | gzip"));
+}
+
+#[test]
+fn a_dump_stands_for_one_volume_at_most() {
+    let lacks = |volumes: &[&str], backup| {
+        let spec = stored_spec(volumes, backup);
+        ["/db", "/uploads"].map(|path| spec.dump_may_lack(path))
+    };
+    let both = ["/db", "/uploads"];
+
+    assert_eq!(lacks(&both, serde_json::json!({})), [false, false]);
+    assert_eq!(lacks(&both, serde_json::json!({"dump": ["dump"]})), [true, true]);
+    assert_eq!(
+        lacks(&both, serde_json::json!({"dump": ["dump"], "exclude": ["/uploads"]})),
+        [false, true]
+    );
+    assert_eq!(lacks(&["/db"], serde_json::json!({"dump": ["dump"]})), [false, true]);
 }

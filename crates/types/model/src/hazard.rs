@@ -1,0 +1,374 @@
+//! Settings that are known to give a wrong result, a loss or a leak, and that earlier versions accepted.
+//!
+//! An ordinary validation error would also refuse the scale or rollback of an object that is already stored
+//! with such a setting. Hazards are therefore found apart from [`validate`](crate::validate()), and each
+//! reader has its own rule:
+//!
+//! | Reader | Rule |
+//! |---|---|
+//! | [`parse`](crate::parse), for files | each hazard is an error |
+//! | a patch, or a request of a Docker client | [`new_hazard`] refuses those that the stored object lacks |
+//! | a removal, restart or rollback | none is refused |
+//! | `status` and alerts | each hazard of a stored object is a problem |
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use crate::{
+    Definition, Kind, ObjectKey, PortRange, Protocol, Spec, port_ranges,
+    schedule::pipes::has_unchecked_pipe,
+    spec::{ContainersSpec, Port, Route, SpreadKind, VolumeType},
+};
+
+/// One such setting.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hazard {
+    /// What is wrong, whichever position the setting has in its list.
+    cause: Cause,
+    /// The field, for example `spec.ports[2]`.
+    pub path: String,
+    /// What happens. It has no confidential value, because viewers read it.
+    pub message: String,
+    /// The way out.
+    pub hint: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Cause {
+    PipeInDump,
+    PipeInLoad,
+    VolumesBesideDump,
+    PortBesideGuard { port: String, route: String },
+    AllPortsBesideGuard { route: String },
+    AllowsEverybody { route: String },
+    AddressOnHostNetwork { port: String },
+    SubPath { mount_point: String },
+    HostPathOfTmpfs { mount_point: String },
+    UrlBesideCommand,
+    Nodes,
+    AgentsOfUniform,
+    HashAsPassword,
+    EmptyPassword { route: String },
+    MissingRclone,
+}
+
+impl Hazard {
+    /// The kinds whose objects can have one.
+    pub const KINDS: [Kind; 3] = [Kind::Containers, Kind::Httpauth, Kind::Backuptarget];
+
+    /// Returns whether it is none of these hazards of the stored object.
+    pub fn is_new(&self, stored: &[Self]) -> bool {
+        stored.iter().all(|known| known.cause != self.cause)
+    }
+}
+
+/// Returns the hazards of a definition.
+pub fn hazards(definition: &Definition) -> Vec<Hazard> {
+    let mut found = Hazards::default();
+
+    match &definition.spec {
+        Spec::Containers(spec, init) => {
+            found.check_backup(spec);
+            found.check_guards(spec);
+            found.check_host_network(spec);
+            found.check_placement(spec);
+            found.check_probes(spec);
+            found.check_mounts(spec, "spec");
+            init.iter().for_each(|init| found.check_mounts(init, "initContainer"));
+        }
+        Spec::Httpauth(spec) if crate::htpasswd::is_hash(&spec.password) => found.add(
+            Cause::HashAsPassword,
+            "spec.password",
+            "is a hash, but counts as the password itself, so whoever reads it can log in",
+            "write `htpasswd: NAME:HASH` instead of `username` and `password`",
+        ),
+        Spec::Backuptarget(spec) if spec.url.starts_with("rclone:") && spec.image.is_empty() => {
+            found.add(
+                Cause::MissingRclone,
+                "spec.url",
+                "needs rclone, which the default image lacks, so every backup fails",
+                "set `image` to one with restic and rclone",
+            );
+        }
+        _ => {}
+    }
+    found.0
+}
+
+/// Returns the first hazard of `wanted` that `stored` does not have.
+pub fn new_hazard(wanted: &Definition, stored: Option<&Definition>) -> Option<Hazard> {
+    let known = stored.map(hazards).unwrap_or_default();
+    hazards(wanted).into_iter().find(|hazard| hazard.is_new(&known))
+}
+
+/// Returns the routes of a definition whose `auth` names one of the `httpauth` objects that
+/// [lack a password](Definition::lacks_password). Such an object alone is no hazard, because Git servers
+/// take a token as the user name.
+pub fn login_hazards(
+    definition: &Definition,
+    without_password: &BTreeSet<ObjectKey>,
+) -> Vec<Hazard> {
+    let Spec::Containers(spec, _) = &definition.spec else { return Vec::new() };
+    let mut found = Hazards::default();
+
+    for (index, route) in spec.routes.iter().enumerate() {
+        let login =
+            route.auth.as_ref().map(|it| ObjectKey::new(Kind::Httpauth, &it.group, &it.name));
+        if let Some(login) = login.filter(|key| without_password.contains(key)) {
+            found.add(
+                Cause::EmptyPassword { route: route.key() },
+                format!("spec.routes[{index}].auth"),
+                format!(
+                    "`{}` needs no password, because `{}` has an empty one",
+                    route.key(),
+                    login.short()
+                ),
+                "give it a `password`, or remove `auth`",
+            );
+        }
+    }
+    found.0
+}
+
+impl Definition {
+    /// Returns whether it is an `httpauth` object whose user has an empty password.
+    pub fn lacks_password(&self) -> bool {
+        matches!(&self.spec, Spec::Httpauth(it) if !it.username.is_empty() && it.password.is_empty())
+    }
+}
+
+#[derive(Default)]
+struct Hazards(Vec<Hazard>);
+
+impl Hazards {
+    fn add(
+        &mut self,
+        cause: Cause,
+        path: impl Into<String>,
+        message: impl AsRef<str>,
+        hint: &'static str,
+    ) {
+        let message = crate::visible::escape_invisible(message.as_ref());
+        self.0.push(Hazard { cause, path: path.into(), message, hint });
+    }
+
+    fn check_backup(&mut self, spec: &ContainersSpec) {
+        let Some(backup) = &spec.backup else { return };
+
+        if has_unchecked_pipe(&backup.dump) {
+            self.add(
+                Cause::PipeInDump,
+                "spec.backup.dump",
+                "has a pipe, so a failed dump could count as a backup",
+                "restic compresses by itself; or begin with `set -o pipefail;`",
+            );
+        }
+        if has_unchecked_pipe(&backup.load) {
+            self.add(
+                Cause::PipeInLoad,
+                "spec.backup.load",
+                "has a pipe, so a failed load could count as a restore",
+                "begin with `set -o pipefail;`",
+            );
+        }
+
+        let volumes = spec.volumes_of_dump();
+        if volumes.len() > 1 {
+            self.add(
+                Cause::VolumesBesideDump,
+                "spec.backup.mode",
+                format!(
+                    "saves only what `dump` prints, but the service has data in `{}`",
+                    volumes.join("` and `")
+                ),
+                "`mode: pause` saves all their files; or list the paths that the dump lacks in `exclude`",
+            );
+        }
+    }
+
+    fn check_guards(&mut self, spec: &ContainersSpec) {
+        let routes = spec.routes.iter().take(crate::validate::MAX_ROUTES);
+
+        for (index, route) in routes.enumerate() {
+            let mut networks = route.allowed_networks().into_iter().flatten();
+            if let Some(all) = networks.find(|it| it.prefix_len() == 0 && !route.has_login()) {
+                self.add(
+                    Cause::AllowsEverybody { route: route.key() },
+                    format!("spec.routes[{index}].allow"),
+                    format!("`{all}` admits everybody"),
+                    "list the networks of your visitors, or remove `allow`",
+                );
+            }
+
+            if spec.engine.publish_all && route.is_guarded() && route.uses_replicas() {
+                self.add(
+                    Cause::AllPortsBesideGuard { route: route.key() },
+                    "spec.publishAll",
+                    format!("publishes ports that bypass the guard of `{}`", route.key()),
+                    "a route needs no published port; publish only the others, by their numbers",
+                );
+            }
+
+            for port in ports_beside_guard(route, spec).take(MAX_PORTS_PER_ROUTE) {
+                self.add(
+                    Cause::PortBesideGuard { port: port.host.clone(), route: route.key() },
+                    format!("spec.routes[{index}]"),
+                    format!(
+                        "the published port `{}` bypasses the guard of `{}`: everybody who reaches a node is served",
+                        port.host,
+                        route.key()
+                    ),
+                    "a route needs no published port; remove it, bind it to `127.0.0.1`, or give it an `allow` of its own",
+                );
+            }
+        }
+    }
+
+    fn check_host_network(&mut self, spec: &ContainersSpec) {
+        let has_address =
+            |(_, range): &(&Port, PortRange)| address(range).is_some_and(|it| !it.is_unspecified());
+
+        if spec.network_mode == "host"
+            && let Some((port, _)) = port_ranges(&spec.ports).find(has_address)
+        {
+            self.add(
+                Cause::AddressOnHostNetwork { port: port.host.clone() },
+                "spec.ports",
+                format!("`{}` limits no address with `network_mode: host`", port.host),
+                "remove `network_mode`; or remove the port, and set the address in the application",
+            );
+        }
+    }
+
+    fn check_placement(&mut self, spec: &ContainersSpec) {
+        if !spec.nodes.is_empty() {
+            self.add(
+                Cause::Nodes,
+                "spec.nodes",
+                "has no effect, so replicas would run on other nodes",
+                "write `placement: {constraints: [node.hostname == NAME]}`",
+            );
+        }
+
+        let spread = spec.spread.as_ref();
+        if spread.is_some_and(|it| it.spread == SpreadKind::Uniform && !it.agents.is_empty()) {
+            self.add(
+                Cause::AgentsOfUniform,
+                "spec.spread.agents",
+                "has no effect with `uniform`, so replicas would run on other nodes",
+                "write `spread: specific`, or remove `agents`",
+            );
+        }
+    }
+
+    fn check_probes(&mut self, spec: &ContainersSpec) {
+        for (field, probes) in [("readiness", &spec.readiness), ("liveness", &spec.liveness)] {
+            let has_both =
+                probes.iter().position(|it| !it.command.is_empty() && !it.url.is_empty());
+            if let Some(index) = has_both {
+                self.add(
+                    Cause::UrlBesideCommand,
+                    format!("spec.{field}[{index}]"),
+                    "`url` is never checked when `command` is set",
+                    "make them two checks, or remove one",
+                );
+            }
+        }
+    }
+
+    fn check_mounts(&mut self, spec: &ContainersSpec, root: &str) {
+        for (index, volume) in spec.volumes.iter().enumerate() {
+            let mount_point = || volume.mount_point.clone();
+
+            if !matches!(volume.sub_path.as_str(), "" | "/") {
+                self.add(
+                    Cause::SubPath { mount_point: mount_point() },
+                    format!("{root}.volumes[{index}].subPath"),
+                    "has no effect, so the container gets the whole volume",
+                    "remove it to keep that; `subdirectory` mounts only one directory",
+                );
+            }
+            if volume.kind == VolumeType::Tmpfs && !volume.host_path.is_empty() {
+                self.add(
+                    Cause::HostPathOfTmpfs { mount_point: mount_point() },
+                    format!("{root}.volumes[{index}].hostPath"),
+                    "has no effect on `tmpfs`, whose files are lost when the container stops",
+                    "write `type: bind`, or remove `hostPath`",
+                );
+            }
+        }
+    }
+}
+
+/// Bounds the length of the list for a definition with thousands of ports.
+const MAX_PORTS_PER_ROUTE: usize = 8;
+
+/// Returns the published ports through which strangers reach the container's port of a guarded route.
+fn ports_beside_guard<'s>(
+    route: &Route,
+    spec: &'s ContainersSpec,
+) -> impl Iterator<Item = &'s Port> + use<'s> {
+    let is_guarded = route.is_guarded() && route.uses_replicas();
+    let guarded_port = route.container_port(&spec.ports).filter(|_| is_guarded);
+
+    let is_open = move |(port, range): &(&Port, PortRange)| {
+        range.protocol == Protocol::Tcp
+            && guarded_port.is_some_and(|number| range.container.contains(&number))
+            && !port.host.is_empty()
+            && port.allow.is_empty()
+            && !address(range).is_some_and(|it| it.is_loopback())
+    };
+    port_ranges(&spec.ports).filter(is_open).map(|(port, _)| port)
+}
+
+fn address(range: &PortRange) -> Option<IpAddr> {
+    range.host_ip.trim_matches(['[', ']']).parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn service(ports: Value) -> Definition {
+        let routes = json!([{"host": "a.test", "port": "80", "allow": ["10.0.0.0/8"]}]);
+        let spec = json!({"image": "web", "ports": ports, "routes": routes});
+        let meta = json!({"group": "shop", "name": "web"});
+        serde_json::from_value(json!({"kind": "containers", "meta": meta, "spec": spec})).unwrap()
+    }
+
+    #[test]
+    fn a_port_beside_a_guard_needs_a_loopback_address_or_its_own_allow() {
+        for (port, is_hazard) in [
+            (json!({"container": "80", "host": "8080"}), true),
+            (json!({"container": "79-81", "host": "10.0.0.1:8079-8081"}), true),
+            (json!({"container": "80", "host": "127.0.0.1:8080"}), false),
+            (json!({"container": "80", "host": "8080", "allow": ["0.0.0.0/0"]}), false),
+            (json!({"container": "22", "host": "2222"}), false),
+            (json!({"container": "80"}), false),
+        ] {
+            assert_eq!(!hazards(&service(json!([port]))).is_empty(), is_hazard, "{port}");
+        }
+    }
+
+    #[test]
+    fn publishing_all_ports_bypasses_a_guard() {
+        let mut definition = service(json!([]));
+        let Spec::Containers(spec, _) = &mut definition.spec else { unreachable!() };
+        spec.engine.publish_all = true;
+        assert_eq!(hazards(&definition)[0].path, "spec.publishAll");
+    }
+
+    #[test]
+    fn a_stored_hazard_may_move_but_admits_no_second_one() {
+        let port = |container, host| json!({"container": container, "host": host});
+        let stored = service(json!([port("80", "8080")]));
+
+        let moved = service(json!([port("22", "2222"), port("80", "8080")]));
+        assert_eq!(new_hazard(&moved, Some(&stored)), None);
+        assert!(new_hazard(&moved, None).is_some());
+
+        let second = service(json!([port("80", "8080"), port("80", "8081")]));
+        assert!(new_hazard(&second, Some(&stored)).unwrap().message.contains("8081"));
+    }
+}
