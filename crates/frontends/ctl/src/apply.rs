@@ -462,7 +462,7 @@ fn diff_text(response: &ApplyResponse, reveals: bool) -> String {
     text
 }
 
-/// Returns the value of the field at `path` without the values of variables, because many can read a pipeline's log.
+/// Returns the value of the field at `path` without variables and files, because many can read a pipeline's log.
 fn mask_variables(path: &str, value: &Value) -> Value {
     let is_in = |field| path.split(['.', '[']).nth(1) == Some(field);
     match value {
@@ -475,7 +475,8 @@ fn mask_variables(path: &str, value: &Value) -> Value {
             Some((name, _)) => format!("{name}={MASK}").into(),
             None => value.clone(),
         },
-        _ if is_in("configuration") => MASK.into(),
+        _ if ["configuration", "data", "binaryData"].into_iter().any(is_in) => MASK.into(),
+        _ if is_in("logging") && path.contains(".logging.options") => MASK.into(),
         _ => value.clone(),
     }
 }

@@ -7,7 +7,7 @@ use smr_cli_runtime::{
     error::Error,
     settings::{Persona, Settings},
 };
-use smr_model::{Feature, Kind, ObjectKey, ObjectRef, SourceName, parse};
+use smr_model::{Feature, Kind, ObjectKey, ObjectRef, SourceName, parse_for_removal};
 use smr_pack::SourceText;
 use smr_wire::{DeleteQuery, DeleteResponse};
 
@@ -165,7 +165,7 @@ async fn named_object(settings: &Settings, name: &str) -> Result<ObjectKey, Erro
 
 /// Returns the keys of the objects defined in a piece.
 fn keys_of(piece: &SourceText) -> Vec<ObjectKey> {
-    let parsed = parse(&piece.text, &SourceName::new(&piece.file));
+    let parsed = parse_for_removal(&piece.text, &SourceName::new(&piece.file));
     parsed.documents.iter().map(|document| document.definition.key()).collect()
 }
 
@@ -175,7 +175,7 @@ fn volume_of_project(piece: &SourceText) -> Option<ObjectKey> {
     if piece.columns.is_empty() || !piece.text.starts_with("kind: volume\n") {
         return None;
     }
-    let parsed = parse(&piece.text, &SourceName::new(&piece.file));
+    let parsed = parse_for_removal(&piece.text, &SourceName::new(&piece.file));
     parsed.documents.first().map(|document| document.definition.key())
 }
 

@@ -31,8 +31,7 @@ macro_rules! route_of {
     };
 }
 
-/// Viewers may read the content of configs, just as they may read `resource` objects through the
-/// control API.
+/// Viewers get the content of configs masked, as that of `resource` objects in the control API.
 pub(crate) const ROUTES: &[Route] = &[
     route_of!(Secret, GET "/secrets", Viewer, list),
     route_of!(Secret, GET "/secrets/{}", Viewer, inspect),

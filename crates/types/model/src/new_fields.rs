@@ -48,6 +48,11 @@ impl Definition {
             (Feature::PasswordHashes, Spec::Httpauth(spec)) if !spec.htpasswd.is_empty() => {
                 vec!["spec.htpasswd".to_owned()]
             }
+            (Feature::SafeDefaults, Spec::Configuration(spec) | Spec::Resource(spec))
+                if spec.is_stored_compressed() =>
+            {
+                vec!["spec.data".to_owned()]
+            }
             (Feature::Shipping, _) => {
                 self.step_of().map(|_| "pre_start".to_owned()).into_iter().collect()
             }
@@ -89,6 +94,10 @@ impl Definition {
                 };
                 let mut found = fields.iter().map(|it| format!("spec.{it}")).collect();
                 collect_options(spec, feature, "spec", &mut found);
+                if feature == Feature::SafeDefaults {
+                    let routes = spec.routes.iter().enumerate().filter(|it| it.1.verifies_target());
+                    found.extend(routes.map(|(index, _)| format!("spec.routes[{index}].verify")));
+                }
                 if let Some(init) = init {
                     collect_options(init, feature, "initContainer", &mut found);
                 }

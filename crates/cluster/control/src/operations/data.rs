@@ -75,6 +75,10 @@ impl Control {
                     all.filter(|it| it.ids.iter().any(is_covered)).map(|it| it.last).max()
                 }
             };
+            let stored = self.stored_object(&replica.object()).ok().flatten();
+            let may_be_lacking = matches!(stored.map(|it| it.definition.spec),
+                Some(smr_model::Spec::Containers(spec, _)) if spec.dump_may_lack(&volume.mount_point));
+            let last = last.filter(|_| !may_be_lacking);
             volume.backup = Some(BackupState { last, checked: last.and(success(DataJob::Check)) });
         }
         Ok(list)

@@ -320,6 +320,9 @@ pub struct ConvertArgs {
     /// Write files into this directory instead of printing
     #[arg(long, short, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
     pub output: Option<std::path::PathBuf>,
+    /// Print the content of secrets, which only --output keeps otherwise
+    #[arg(long)]
+    pub reveal: bool,
 }
 
 /// Arguments of `ps`.

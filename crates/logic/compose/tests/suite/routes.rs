@@ -367,7 +367,7 @@ fn a_redirect_to_the_final_slash_joins_the_route_of_that_path() {
 }
 
 #[test]
-fn a_guard_that_keeps_nobody_out_gets_a_warning() {
+fn a_guard_that_keeps_nobody_out_is_refused() {
     let warnings = |ports: &str, allow: &str| {
         let spec = format!(
             "{{image: web, ports: [{ports}], routes: [{{host: a.test, allow: [{allow}]}}]}}"

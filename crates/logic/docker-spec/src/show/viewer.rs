@@ -6,7 +6,10 @@
 use serde_json::Value;
 use smr_model::{MASK, is_command_label};
 
-/// Masks variables, commands, the output of health checks and the options of volumes.
+/// Clients decode the content of a config, and fail on anything but base64.
+const MASK_IN_BASE64: &str = "KioqKioq";
+
+/// Masks variables, commands, the output of health checks, configs, and the options of logs and volumes.
 pub fn mask_for_viewer(response: &mut Value) {
     mask_below("", response);
 }
@@ -45,7 +48,9 @@ fn mask_below(parent: &str, value: &mut Value) {
                 mask(value)
             }
             ("Path", value) if is_process => mask(value),
-            ("Options", value) if is_volume => mask(value),
+            ("Options", value) if is_volume || parent == "LogDriver" => mask(value),
+            ("Config", value) if parent == "LogConfig" => mask(value),
+            ("Data", value) if parent == "Spec" => *value = MASK_IN_BASE64.into(),
             ("Description", value) if parent == "BuildCache" => mask(value),
             (key, value) => mask_below(key, value),
         }

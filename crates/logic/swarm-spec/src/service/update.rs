@@ -107,6 +107,14 @@ pub fn updated(
         serde_json::to_value(spec).expect("a specification serializes to JSON")
     };
     let mut merged = json(stored);
+    // A route that 0.6 stored has `verify: false`, which its label lacks. That must not block a new label.
+    if before.spec.routes != after.spec.routes && before.spec.routes.len() == stored.routes.len() {
+        for (index, seen) in
+            before.spec.routes.iter().enumerate().filter(|it| it.1.verifies_target())
+        {
+            merged["routes"][index]["verify"] = seen.verify.into();
+        }
+    }
     let merged =
         merge(&mut merged, &json(&before.spec), &json(&after.spec), "spec").and_then(|()| {
             serde_json::from_value::<ContainersSpec>(merged).map_err(|_| "spec".to_owned())

@@ -136,7 +136,7 @@ pub struct ContainersSpec {
     /// `parallelism`, `delay` and `monitor` of an automatic rollback; as in `update` when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback: Option<UpdatePolicy>,
-    /// Names of nodes; accepted for compatibility.
+    /// Refused, because it has no effect. See `placement`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
     /// Additional DNS servers.
@@ -494,7 +494,7 @@ pub struct Volume {
     pub host_path: String,
     /// Absolute path in the container.
     pub mount_point: String,
-    /// Accepted for compatibility; not used. See `subdirectory`.
+    /// Refused unless it is `/`, because it has no effect. See `subdirectory`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub sub_path: String,
     /// `volume`: mounts only this existing directory of the volume. Requires Docker 26 or later.
