@@ -149,43 +149,42 @@ fn a_kept_guard_can_be_removed_and_maintenance_outlasts_a_failed_release() -> Re
     Ok(())
 }
 
-const WEAK_GUARDS: &str = "kind: httpauth
-meta: {group: shop, name: empty}
-spec: {username: kim, password: ''}
----
-kind: httpauth
-meta: {group: shop, name: pasted}
-spec: {username: kim, password: '$apr1$r31.....$HqJZimcKQFAMYayBlzkrA/'}
----
-kind: containers
+const WEAK_GUARDS: &str = "kind: containers
 meta: {group: shop, name: web}
 spec:
   image: busybox
-  args: [sh, -c, 'mkdir /w; echo login >/w/index.html; exec httpd -f -h /w']
+  args: [sh, -c, 'mkdir /w; echo login >/w/index.html; echo \"<html>\" >/w/page.html; exec httpd -f -h /w']
   stopSignal: SIGKILL
   routes:
     - {host: auth.test, port: 80, tls: 'off', sticky: true}
     - {host: open.test, port: 80, tls: 'off', forwardAuth: {url: 'http://auth.test/'}}
     - {host: closed.test, port: 80, tls: 'off', forwardAuth: {url: 'http://auth.test/check'}}
-    - {host: empty.test, port: 80, tls: 'off', auth: {group: shop, name: empty}}
 ";
 
 #[test]
-fn an_apply_warns_of_each_guard_that_does_not_work_as_it_seems_to() -> Result<()> {
+fn a_wait_names_an_auth_server_that_admits_strangers_and_fails_for_a_login_page() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
     let node = Node::start(&lab, "")?;
 
     let output = node.smrctl(&["apply", &node.file("guards.yaml", WEAK_GUARDS)?, "--wait"])?;
     assert_eq!(output.code, 0, "{}", output.stderr);
     for warning in [
-        "http://open.test is open to everybody",
+        "the auth server of http://open.test admits a request without credentials",
         "route `open.test` asks any replica of its auth server",
-        "route `empty.test` needs no password",
-        "looks like a hash",
     ] {
         assert!(output.stderr.contains(warning), "{warning}: {}", output.stderr);
     }
-    assert!(!output.stderr.contains("closed.test is open"), "{}", output.stderr);
+    assert!(!output.stderr.contains("closed.test admits"), "{}", output.stderr);
+
+    let login_page = WEAK_GUARDS.replace("/check", "/page.html");
+    let output = node.smrctl(&["apply", &node.file("guards.yaml", &login_page)?, "--wait"])?;
+    assert_eq!(output.code, 1, "{}", output.stderr);
+    assert!(output.stderr.contains("http://closed.test serves nobody"), "{}", output.stderr);
+
+    // No visitor has come yet.
+    wait_for_text("not its login page", || {
+        node.smrctl(&["status"]).map(|it| it.stdout).map_err(|it| it.to_string())
+    });
     Ok(())
 }
 

@@ -79,6 +79,7 @@ impl Ingress {
         let mut outages = Outages::default();
         let mut failing_routes = FailingRoutes::default();
         let mut probes = tokio::task::JoinSet::new();
+        let mut checks = tokio::task::JoinSet::new();
         let mut outcome_ticks = tokio::time::interval(OUTCOME_INTERVAL);
         outcome_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut certificates = smr_certificates::watch_served(control.clone(), self.stop.clone());
@@ -177,6 +178,14 @@ impl Ingress {
                     for key in failing_routes.take_due_probes(started.elapsed()) {
                         probes.spawn(probe(http.proxy.clone(), key));
                     }
+                    if failing_routes.begin_check(started.elapsed()) {
+                        let proxy = http.proxy.clone();
+                        checks.spawn(async move { proxy.check_routes(None).await });
+                    }
+                    false
+                }
+                Some(checked) = checks.join_next() => {
+                    record_checks(&mut failing_routes, &checked.unwrap_or_default(), started.elapsed());
                     false
                 }
                 Some(probed) = probes.join_next() => {
@@ -289,6 +298,17 @@ fn count_requests(routes: &mut FailingRoutes, http: &HttpServer, now: Duration) 
             None => routes.record(service, &it.route, counts, &it.cause, now),
         }
     }
+}
+
+fn record_checks(routes: &mut FailingRoutes, checks: &[smr_proxy::RouteCheck], now: Duration) {
+    let refused = checks.iter().filter_map(|check| {
+        let smr_proxy::Finding::Refused(cause) = check.finding else { return None };
+        let service = check.object.strip_prefix("containers/")?.to_owned();
+        Some(((service, format!("{}{}", check.host, check.path)), cause.to_owned()))
+    });
+
+    let is_complete = checks.iter().all(|check| check.finding != smr_proxy::Finding::Unanswered);
+    routes.record_check(refused.collect(), is_complete, now);
 }
 
 /// Requests the first page of a service's route, and returns both names if that fails.

@@ -48,7 +48,17 @@ impl NetworkControl for NodeNetworkControl {
         self.applied.wait_for_revision(self.control.revision()).await;
 
         let Some(proxy) = self.applied.proxy.get() else { return Ok(Default::default()) };
-        Ok(smr_wire::GuardCheck { open_paths: proxy.paths_open_to_strangers(host).await })
+        let mut found = smr_wire::GuardCheck::default();
+        for smr_proxy::RouteCheck { path, finding, .. } in proxy.check_routes(Some(host)).await {
+            match finding {
+                smr_proxy::Finding::AdmitsStrangers => found.open_paths.push(path),
+                smr_proxy::Finding::Refused(cause) => {
+                    found.refused_paths.insert(path, cause.to_owned());
+                }
+                smr_proxy::Finding::Sound | smr_proxy::Finding::Unanswered => {}
+            }
+        }
+        Ok(found)
     }
 
     async fn check_range(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError> {

@@ -1,7 +1,7 @@
 //! TLS towards backends that speak only HTTPS.
 //!
-//! Containers and appliances create their own certificates, which no authority vouches for. The
-//! connection is therefore encrypted but not authenticated.
+//! Containers create their own certificates, which no authority vouches for. Their connections are
+//! therefore encrypted but not authenticated. Those to a target leave the cluster, and are verified.
 
 use std::{
     io,
@@ -25,17 +25,20 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use crate::upstream::Protocol;
+use crate::{target_trust::TargetVerifier, upstream::Protocol};
 
-static HTTP1: LazyLock<TlsConnector> = LazyLock::new(|| connector(b"http/1.1"));
-static HTTP2: LazyLock<TlsConnector> = LazyLock::new(|| connector(b"h2"));
+static HTTP1: LazyLock<TlsConnector> =
+    LazyLock::new(|| connector(Protocol::Http1, Arc::new(AnyCertificate)));
+static HTTP2: LazyLock<TlsConnector> =
+    LazyLock::new(|| connector(Protocol::Http2, Arc::new(AnyCertificate)));
 
-fn connector(protocol: &[u8]) -> TlsConnector {
+fn connector(protocol: Protocol, verifier: Arc<dyn ServerCertVerifier>) -> TlsConnector {
+    let protocol = if protocol == Protocol::Http2 { "h2" } else { "http/1.1" };
     let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()
         .expect("ring has cipher suites for both versions")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertificate))
+        .with_custom_certificate_verifier(verifier)
         .with_no_client_auth();
     config.alpn_protocols = vec![protocol.into()];
     // Sessions are stored by name, and all replicas of a route have the same one.
@@ -48,12 +51,17 @@ pub(crate) async fn connect(
     stream: TcpStream,
     host: &str,
     protocol: Protocol,
+    verifier: Option<TargetVerifier>,
 ) -> io::Result<BackendTls> {
     let name = match ServerName::try_from(host.to_owned()) {
         Ok(name) => name,
         Err(_) => stream.peer_addr()?.ip().into(),
     };
-    let connector = if protocol == Protocol::Http2 { &HTTP2 } else { &HTTP1 };
+    let connector = match (verifier, protocol) {
+        (Some(verifier), _) => connector(protocol, Arc::new(verifier)),
+        (None, Protocol::Http1) => HTTP1.clone(),
+        (None, Protocol::Http2) => HTTP2.clone(),
+    };
     connector.connect(name, stream).await.map(BackendTls)
 }
 

@@ -80,7 +80,8 @@ mod tests {
 
     fn replica((id, millis): (&str, u64)) -> Arc<Upstream> {
         let backend = Backend { address: ([127, 0, 0, 1], 0).into(), id: id.to_owned() };
-        let upstream = Upstream::new(Endpoint { server: Server::Replica(backend), tls_host: None });
+        let upstream =
+            Upstream::new(Endpoint { server: Server::Replica(backend), tls_host: None, cas: None });
         upstream.distance.as_ref().unwrap().set_round_trip(Duration::from_millis(millis));
         Arc::new(upstream)
     }

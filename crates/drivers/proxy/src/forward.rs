@@ -33,6 +33,8 @@ pub(crate) enum Failure {
     NoBackend,
     /// No backend accepted a connection; the last error, if this request saw one.
     Unreachable(Option<io::ErrorKind>),
+    /// The certificate of the target is not trusted, for this reason.
+    Untrusted(&'static str),
     /// The route is unavailable for this reason.
     Refused(String),
     /// The operator has left this message.
@@ -160,6 +162,10 @@ impl<'a> Delivery<'a> {
                     }
                     Err(error) => {
                         tracing::debug!(backend = upstream.name(), %error, "cannot connect");
+                        // Waiting would not change the certificate.
+                        if let Some(cause) = crate::target_trust::distrust(&error) {
+                            return Err(Failure::Untrusted(cause));
+                        }
                         upstream.set_aside(Instant::now());
                         self.remember_failure(upstream);
                         last_error = Some(error.kind());

@@ -1,4 +1,8 @@
 //! Asks another route whether to admit a request.
+//!
+//! A login page answers 200 to everybody, so a `url` that names one would admit everybody. The answer to
+//! a visitor cannot tell: the visitor chooses its format, and some real checks answer a valid session with
+//! a page. So the server is also asked without credentials, and a page in reply to that closes the route.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -10,7 +14,7 @@ use std::{
 
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri,
-    header::{ACCEPT, CONTENT_LENGTH, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION},
+    header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION},
     request::Parts,
 };
 use hyper::body::{Body as _, Incoming};
@@ -32,6 +36,17 @@ use crate::{
 
 /// How long the body of an admitting answer is read, so that its connection can be reused.
 const BODY_WAIT: Duration = Duration::from_millis(50);
+
+/// How long an auth server may take to answer the proxy's own request.
+const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long that answer counts. A login page is asked again sooner, so that its repair shows.
+const ANSWER_LIFETIME: Duration = Duration::from_mins(1);
+const LOGIN_PAGE_LIFETIME: Duration = Duration::from_secs(5);
+/// How much of that answer is searched for the beginning of a page. A licence may come first.
+const PAGE_HEAD_BYTES: usize = 16 << 10;
+
+pub(crate) const LOGIN_PAGE: &str = "the auth server answers a request without credentials with a web page, \
+    which would admit everybody; the `url` of `forwardAuth` must name its check, not its login page";
 
 /// Some auth servers prefer these to `X-Forwarded-*`, so a visitor could choose the rule that applies.
 const REQUEST_CLAIMS: [&str; 5] = [
@@ -75,11 +90,28 @@ impl IdentityHeaders {
 }
 
 /// A [`ForwardAuth`], prepared for serving.
-#[derive(PartialEq)]
 pub(crate) struct AuthServer {
     url: Uri,
     prefix: Option<Prefix>,
     headers: Vec<HeaderName>,
+    /// Its last answer to a stranger, and until when that counts. Requests share one new answer.
+    stranger_answer: tokio::sync::Mutex<Option<(Option<StrangerAnswer>, Instant)>>,
+}
+
+impl PartialEq for AuthServer {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.url, &self.prefix, &self.headers) == (&other.url, &other.prefix, &other.headers)
+    }
+}
+
+/// What an auth server answers to a request without credentials.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StrangerAnswer {
+    Denied,
+    /// A success without a page, as for a path that its rules leave open.
+    Admitted,
+    /// A success with a whole HTML page.
+    LoginPage,
 }
 
 pub(crate) enum Verdict {
@@ -95,10 +127,55 @@ impl AuthServer {
             url: auth.url.parse().unwrap_or_default(),
             prefix: auth.route_path.as_deref().map(Prefix::new),
             headers,
+            stranger_answer: Default::default(),
         }
     }
 
-    pub(crate) async fn ask(
+    /// Decides about a visitor's request to `route`.
+    pub(crate) async fn admit(
+        &self,
+        shared: &Shared,
+        route: &Entry,
+        head: &Parts,
+        origin: &Origin<'_>,
+    ) -> Result<Verdict, Failure> {
+        let verdict = self.ask(shared, head, origin).await?;
+        let Verdict::Admitted(answer) = &verdict else { return Ok(verdict) };
+
+        let may_be_page = answer.get(CONTENT_TYPE).is_some_and(is_html);
+        match self.recent_stranger_answer(shared, route, may_be_page).await {
+            Some(StrangerAnswer::LoginPage) => Err(Failure::Refused(LOGIN_PAGE.to_owned())),
+            None if may_be_page => Err(Failure::Refused(format!(
+                "the auth server `{}` does not answer a request without credentials",
+                self.url
+            ))),
+            _ => Ok(verdict),
+        }
+    }
+
+    /// Some servers drop such requests, so the lack of an answer is remembered too, unless one `is_needed`.
+    async fn recent_stranger_answer(
+        &self,
+        shared: &Shared,
+        route: &Entry,
+        is_needed: bool,
+    ) -> Option<StrangerAnswer> {
+        let mut known = self.stranger_answer.lock().await;
+        if let Some((answer, until)) = *known
+            && Instant::now() < until
+            && (answer.is_some() || !is_needed)
+        {
+            return answer;
+        }
+
+        let answer = self.ask_as_stranger(shared, route).await;
+        let is_login_page = answer == Some(StrangerAnswer::LoginPage);
+        let lifetime = if is_login_page { LOGIN_PAGE_LIFETIME } else { ANSWER_LIFETIME };
+        *known = Some((answer, Instant::now() + lifetime));
+        answer
+    }
+
+    async fn ask(
         &self,
         shared: &Shared,
         head: &Parts,
@@ -140,8 +217,12 @@ impl AuthServer {
         Ok(Verdict::Denied(Response::from_parts(answer, body)))
     }
 
-    /// Returns whether it admits a request to `route` that has no credentials, if it answers.
-    pub(crate) async fn admits_stranger(&self, shared: &Shared, route: &Entry) -> Option<bool> {
+    /// Returns its answer to a request to `route` that has no credentials, if it gives one.
+    pub(crate) async fn ask_as_stranger(
+        &self,
+        shared: &Shared,
+        route: &Entry,
+    ) -> Option<StrangerAnswer> {
         let request =
             Request::get(format!("{}/", route.prefix.as_str())).header(ACCEPT, "text/html");
         let (head, ()) = request.body(()).ok()?.into_parts();
@@ -153,7 +234,18 @@ impl AuthServer {
             is_trusted: false,
             options: &shared.options,
         };
-        Some(matches!(self.ask(shared, &head, &origin).await.ok()?, Verdict::Admitted(_)))
+
+        let asking = async {
+            let (response, _lease) = self.send(shared, &head, &origin).await.ok()?;
+            Some(match response.status() {
+                // It may still be starting.
+                status if status.is_server_error() => return None,
+                status if !status.is_success() => StrangerAnswer::Denied,
+                _ if is_page(response).await? => StrangerAnswer::LoginPage,
+                _ => StrangerAnswer::Admitted,
+            })
+        };
+        timeout(STRANGER_TIMEOUT, asking).await.ok()?
     }
 
     async fn send(
@@ -228,6 +320,28 @@ fn describe(
     headers.insert("x-forwarded-uri", target.try_into()?);
     headers.insert("x-forwarded-port", headers::requested_port(headers));
     Ok(())
+}
+
+fn is_html(content_type: &HeaderValue) -> bool {
+    content_type.to_str().is_ok_and(|it| it.to_ascii_lowercase().contains("html"))
+}
+
+/// Returns whether a response is a whole HTML page, or `None` if it breaks off. Its type is not enough:
+/// many frameworks send `OK` as `text/html`.
+async fn is_page(response: Response<Incoming>) -> Option<bool> {
+    if !response.headers().get(CONTENT_TYPE).is_none_or(is_html) {
+        return Some(false);
+    }
+
+    let (mut body, mut head) = (response.into_body(), Vec::new());
+    while head.len() < PAGE_HEAD_BYTES
+        && let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+    {
+        head.extend_from_slice(&frame.ok()?.into_data().unwrap_or_default());
+    }
+
+    let head = String::from_utf8_lossy(&head).to_ascii_lowercase();
+    Some(["<!doctype html", "<html"].iter().any(|start| head.contains(start)))
 }
 
 async fn discard(mut body: Incoming, lease: Lease) {

@@ -58,6 +58,9 @@ pub(crate) fn failure(failure: &Failure) -> Response<Content> {
         ),
         Failure::Maintenance(message) => error(StatusCode::SERVICE_UNAVAILABLE, message),
         Failure::Loop => error(StatusCode::LOOP_DETECTED, "This site leads back to itself."),
+        Failure::Untrusted(_) => {
+            error(StatusCode::BAD_GATEWAY, "The server behind this site cannot be verified.")
+        }
         Failure::BadResponse => error(
             StatusCode::BAD_GATEWAY,
             "This site closed the connection unexpectedly. Try again.",

@@ -80,6 +80,7 @@ pub(crate) fn cause(failure: &Failure) -> Option<&str> {
             "the TLS handshake fails; the application may expect plain HTTP on this port, or offer neither TLS 1.3 nor TLS 1.2 with ECDHE and an AEAD cipher"
         }
         Failure::Unreachable(_) => "the application cannot be reached",
+        Failure::Untrusted(reason) => reason,
         Failure::Refused(reason) => reason,
         Failure::Loop => "the target or the application leads back to the route",
         Failure::BadResponse => "the application closed the connection or sent an invalid response",

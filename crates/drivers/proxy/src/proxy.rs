@@ -16,16 +16,19 @@ use smr_listener::Admission;
 use tokio::{
     net::TcpListener,
     sync::{Notify, Semaphore},
+    task::JoinSet,
     time::timeout,
 };
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Certificate, CertifiedKey, Challenges, Health, Options, Outage, Problem, Route, RouteOutcomes,
+    Certificate, CertifiedKey, Challenges, Health, Options, Outage, Problem, Route, RouteCheck,
+    RouteOutcomes,
     admission::admission,
     challenge::ChallengeStore,
-    compress,
+    checks, compress,
     health::HealthChecks,
+    host,
     problems::Problems,
     server,
     table::Table,
@@ -130,23 +133,21 @@ impl Proxy {
         self.shared.relays.store(Arc::new(addresses));
     }
 
-    /// Asks the auth servers of the routes of `host` about a visitor without credentials. Returns the
-    /// paths of those that admit it within a few seconds.
-    pub async fn paths_open_to_strangers(&self, host: &str) -> Vec<String> {
-        const MAX_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
+    /// Asks auth servers about a visitor without credentials, and verifies the certificates of targets:
+    /// those of all routes, or of the routes of `host`. Each route takes a few seconds at most.
+    pub async fn check_routes(&self, host: Option<&str>) -> Vec<RouteCheck> {
+        /// Limits the load on an auth server that guards many routes.
+        const MAX_CONCURRENT: usize = 16;
 
-        let (routes, mut open) = (self.shared.table.load().routes_of(host), Vec::new());
-        let ask_all = async {
-            for route in routes {
-                if let Some(server) = &route.auth_server
-                    && server.admits_stranger(&self.shared, &route).await == Some(true)
-                {
-                    open.push(route.prefix.as_str().to_owned());
-                }
-            }
-        };
-        let _ = timeout(MAX_WAIT, ask_all).await;
-        open
+        let mut routes = self.shared.table.load().checked.clone();
+        routes.retain(|route| host.is_none_or(|host| route.host == host::canonical(host)));
+
+        let mut found = Vec::new();
+        for batch in routes.chunks(MAX_CONCURRENT) {
+            let check = |route| checks::run(Arc::clone(&self.shared), Arc::clone(route));
+            found.extend(batch.iter().map(check).collect::<JoinSet<_>>().join_all().await);
+        }
+        found
     }
 
     /// Waits for requests to fail for a new cause. Cancelling the wait loses nothing.

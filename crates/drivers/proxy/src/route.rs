@@ -22,6 +22,8 @@ pub struct Route {
     pub max_body: Option<u64>,
     /// How the proxy talks to the target.
     pub protocol: BackendProtocol,
+    /// Who must vouch for a [`Target::External`] with HTTPS. Any certificate is accepted when absent.
+    pub target_cas: Option<TargetCas>,
     /// Keeps a browser on the same replica, with a cookie.
     pub is_sticky: bool,
     /// `true` serves HTTPS and redirects plain HTTP to it. `false` serves only plain HTTP.
@@ -53,6 +55,7 @@ impl Route {
             timeout: None,
             max_body: None,
             protocol: BackendProtocol::Http,
+            target_cas: None,
             is_sticky: false,
             tls: true,
             auth: None,
@@ -73,8 +76,17 @@ pub enum BackendProtocol {
     Http,
     /// HTTP/2 without TLS.
     H2c,
-    /// HTTP/1.1 over TLS. The backend's certificate is not verified.
+    /// HTTP/1.1 over TLS.
     Https,
+}
+
+/// The CAs that may sign the certificate of a target.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum TargetCas {
+    /// The public ones, and those of the system.
+    Public,
+    /// Only these. The target may also show one of them as its own certificate.
+    Pem(String),
 }
 
 /// Where the requests of a route go.

@@ -6,7 +6,7 @@ use http::{HeaderName, HeaderValue};
 use ipnet::IpNet;
 
 use crate::{
-    BackendProtocol, BasicAuth, Route, Target,
+    BackendProtocol, BasicAuth, Route, Target, TargetCas,
     forward::Failure,
     forward_auth::{AuthServer, IdentityHeaders},
     host::{self, HostMap},
@@ -31,6 +31,8 @@ pub(crate) struct Table {
     pub(crate) outcomes: HashMap<(String, String), Arc<Outcomes>>,
     /// The object, the host and path, and each backend of the routes that have several.
     balanced: Vec<(String, String, Arc<Upstream>)>,
+    /// The routes with an auth server or a verified target.
+    pub(crate) checked: Vec<Arc<Entry>>,
 }
 
 /// A route, prepared for serving.
@@ -120,7 +122,7 @@ impl Table {
                 .map_or_else(|| Arc::new(HostMetrics::new(&host)), |it| Arc::clone(&it.metrics));
             let tls_host = (route.protocol == BackendProtocol::Https).then(|| host.clone());
             let key = (route.object.clone(), format!("{}{}", route.host, route.path));
-            let action = table.add_target(route.target, tls_host, previous);
+            let action = table.add_target(route.target, tls_host, route.target_cas, previous);
             if let Action::Forward(upstreams) = &action
                 && upstreams.len() > 1
             {
@@ -161,14 +163,25 @@ impl Table {
             }));
         }
         for (host, entries) in hosts {
+            table
+                .checked
+                .extend(entries.iter().filter(|it| crate::checks::applies_to(it)).cloned());
             table.hosts.insert(host, entries);
         }
         table
     }
 
-    fn add_target(&mut self, target: Target, tls_host: Option<String>, previous: &Self) -> Action {
+    fn add_target(
+        &mut self,
+        target: Target,
+        tls_host: Option<String>,
+        cas: Option<TargetCas>,
+        previous: &Self,
+    ) -> Action {
         let mut add = |server| {
-            let endpoint = Endpoint { server, tls_host: tls_host.clone() };
+            let is_verified = tls_host.is_some() && matches!(server, Server::External(_));
+            let cas = cas.clone().filter(|_| is_verified);
+            let endpoint = Endpoint { server, tls_host: tls_host.clone(), cas };
             Arc::clone(self.upstreams.entry(endpoint).or_insert_with_key(|endpoint| {
                 let existing = previous.upstreams.get(endpoint).cloned();
                 existing.unwrap_or_else(|| Arc::new(Upstream::new(endpoint.clone())))

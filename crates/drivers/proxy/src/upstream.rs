@@ -31,7 +31,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use crate::{
-    Backend,
+    Backend, TargetCas,
     atomic_instant::AtomicInstant,
     backend_tls,
     body::RequestBody,
@@ -40,6 +40,7 @@ use crate::{
     outcomes::Outcomes,
     pacing::{LARGE_READ, LARGE_WINDOW, SMALL_READ},
     socket::{BackendStream, Socket},
+    target_trust::TargetVerifier,
 };
 
 /// How long a backend gets no requests after a failed connection attempt.
@@ -79,6 +80,8 @@ pub(crate) struct Endpoint {
     pub(crate) server: Server,
     /// The host of the route, if the backend speaks TLS.
     pub(crate) tls_host: Option<String>,
+    /// Part of the identity, so that a verified route never gets an unverified connection from the pool.
+    pub(crate) cas: Option<TargetCas>,
 }
 
 /// Where a backend listens.
@@ -176,6 +179,10 @@ impl Upstream {
 
     pub(crate) fn name(&self) -> &str {
         self.endpoint.name()
+    }
+
+    pub(crate) fn is_verified(&self) -> bool {
+        self.endpoint.cas.is_some()
     }
 
     pub(crate) fn in_flight(&self) -> usize {
@@ -287,7 +294,12 @@ impl Upstream {
         let lost = self.lost.child_token();
         let socket: Box<dyn Socket> = match &self.endpoint.tls_host {
             Some(host) => {
-                let stream = Box::pin(backend_tls::connect(stream, host, protocol)).await?;
+                let verifier = match &self.endpoint.cas {
+                    Some(cas) => Some(TargetVerifier::new(self.name(), cas).await?),
+                    None => None,
+                };
+                let stream =
+                    Box::pin(backend_tls::connect(stream, host, protocol, verifier)).await?;
                 Box::new(Abortable::new(stream, lost))
             }
             None => Box::new(Abortable::new(stream, lost)),
@@ -473,7 +485,7 @@ mod tests {
     async fn an_idle_connection_is_probed_before_its_peer_times_out() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let backend = Backend { address: listener.local_addr().unwrap(), id: "web".into() };
-        let endpoint = Endpoint { server: Server::Replica(backend), tls_host: None };
+        let endpoint = Endpoint { server: Server::Replica(backend), tls_host: None, cas: None };
         let stream = Upstream::new(endpoint).connect_tcp().await.unwrap();
         let socket = SockRef::from(&stream);
         assert_eq!(socket.tcp_user_timeout().unwrap(), Some(PEER_TIMEOUT));

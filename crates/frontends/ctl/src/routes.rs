@@ -113,7 +113,7 @@ pub(crate) async fn wait_and_print(
     };
     let routes = with_progress_note(settings, "waiting for the routes", waiting).await?;
     require_auth_servers(&routes)?;
-    warn_of_open_guards(settings, client, &routes).await;
+    check_guards_and_targets(settings, client, &routes).await?;
 
     for route in &routes {
         let state =
@@ -129,24 +129,42 @@ pub(crate) async fn wait_and_print(
     Ok(())
 }
 
-/// Warns of auth servers that admit everybody, as a login page does.
-async fn warn_of_open_guards(settings: &Settings, client: &Client, routes: &[RouteView]) {
-    let guarded = || routes.iter().filter(|it| it.guards.iter().any(|it| it == "forwardAuth"));
-    let hosts: BTreeSet<&str> = guarded().map(|route| route.host.as_str()).collect();
+/// Fails if a route serves nobody, because its auth server is a login page or its target is not trusted.
+async fn check_guards_and_targets(
+    settings: &Settings,
+    client: &Client,
+    routes: &[RouteView],
+) -> Result<(), Error> {
+    let has_check = |route: &&RouteView| {
+        !route.target.is_empty() || route.guards.iter().any(|it| it == "forwardAuth")
+    };
+    let hosts: BTreeSet<&str> =
+        routes.iter().filter(has_check).map(|it| it.host.as_str()).collect();
     let checks =
         futures_util::future::join_all(hosts.iter().map(|it| client.check_guards(it))).await;
 
-    // An older node has no such check.
     for (host, check) in hosts.into_iter().zip(checks) {
-        let open_paths = check.unwrap_or_default().open_paths;
-        for route in guarded().filter(|it| it.host == host && open_paths.contains(&it.path)) {
-            settings.printer.note(format_args!(
-                "warning: {} is open to everybody: its auth server admits a request without \
-                 credentials; the `url` of `forwardAuth` must name its check, not its login page",
-                url(route)
-            ));
+        let check = match check {
+            // An older node has no such check.
+            Err(err) if err.code() == Some(Code::NotFound) => continue,
+            check => check?,
+        };
+
+        for route in routes.iter().filter(|route| route.host == host) {
+            if let Some(cause) = check.refused_paths.get(&route.path) {
+                let message = format!("{} serves nobody: {cause}", url(route));
+                return Err(smr_wire::ApiError::new(Code::Conflict, message).into());
+            }
+            if check.open_paths.contains(&route.path) {
+                settings.printer.note(format_args!(
+                    "warning: the auth server of {} admits a request without credentials to that path; \
+                     check its rules if the path is private",
+                    url(route)
+                ));
+            }
         }
     }
+    Ok(())
 }
 
 /// Returns whether a route lacks its auth server while one of these routes has yet to listen.

@@ -22,6 +22,8 @@ const RECOVERY_WINDOW: Duration = Duration::from_secs(10);
 const PROBE_INTERVAL: Duration = Duration::from_mins(1);
 /// A failure that only other pages show ends this long after their last request.
 const EVIDENCE_LIFETIME: Duration = Duration::from_mins(5);
+/// The least time between two checks of the auth servers and of the certificates of targets.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The requests of a route in a short period.
 #[derive(Debug, Clone, Copy)]
@@ -39,6 +41,13 @@ pub struct RequestCounts {
 pub struct FailingRoutes {
     /// By `GROUP/NAME` of the service, and by host and path.
     routes: BTreeMap<(String, String), History>,
+    /// The routes that serve nobody according to the last check, each with the cause.
+    refused: BTreeMap<(String, String), String>,
+    /// Whether the last check has passed for all present routes. Auth servers log each one, so only a
+    /// change or a failure is followed by another.
+    is_checked: bool,
+    /// When the next check may begin; never while one is running.
+    next_check: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -83,6 +92,29 @@ impl FailingRoutes {
             }
         }
         self.routes = routes;
+        self.is_checked = false;
+    }
+
+    /// Returns whether to check the auth servers and the certificates of targets now. The caller passes the
+    /// result to [`record_check`](Self::record_check).
+    pub fn begin_check(&mut self, now: Duration) -> bool {
+        let is_due = !self.is_checked && now >= self.next_check;
+        if is_due {
+            (self.is_checked, self.next_check) = (true, Duration::MAX);
+        }
+        is_due
+    }
+
+    /// Records why routes serve nobody, by service and route. `is_complete` says whether all servers answered.
+    pub fn record_check(
+        &mut self,
+        refused: BTreeMap<(String, String), String>,
+        is_complete: bool,
+        now: Duration,
+    ) {
+        self.is_checked &= is_complete && refused.is_empty();
+        self.refused = refused;
+        self.next_check = now + CHECK_INTERVAL;
     }
 
     /// Returns whether there is no route to follow.
@@ -161,19 +193,21 @@ impl FailingRoutes {
             replicas.chain([(service, route, None, history)])
         });
 
-        all.filter(move |(.., history)| history.is_failing(now)).filter_map(
-            |(service, route, replica, history)| {
-                let subject = TroubleSubject::Route {
-                    service: service.clone(),
-                    route: replica.map_or_else(
-                        || route.clone(),
-                        |name| format!("{route} at the replica {name}"),
-                    ),
-                    is_external: history.is_external,
-                };
-                Some((subject, history.failure.as_ref()?.1.clone()))
-            },
-        )
+        all.filter_map(move |(service, route, replica, history)| {
+            let refusal = self.refused.get(&(service.clone(), route.clone()));
+            let cause = match refusal.filter(|_| replica.is_none()) {
+                Some(cause) => cause,
+                None => &history.failure.as_ref().filter(|_| history.is_failing(now))?.1,
+            };
+
+            let subject = TroubleSubject::Route {
+                service: service.clone(),
+                route: replica
+                    .map_or_else(|| route.clone(), |name| format!("{route} at the replica {name}")),
+                is_external: history.is_external,
+            };
+            Some((subject, cause.clone()))
+        })
     }
 }
 
@@ -248,6 +282,26 @@ mod tests {
             backends: ports.iter().map(backend).collect(),
         };
         Plan { routes: vec![route], ..Plan::default() }
+    }
+
+    #[test]
+    fn a_refused_route_fails_without_visitors_and_is_checked_until_it_passes() {
+        let (mut routes, at) = (FailingRoutes::default(), Duration::from_secs);
+        routes.set_routes(&plan(&[80], None));
+        let key = ("shop/web".to_owned(), "shop.test".to_owned());
+
+        assert!(routes.begin_check(at(0)));
+        routes.record_check([(key, "login page".to_owned())].into(), true, at(1));
+        assert_eq!(routes.failing(at(1)).next().unwrap().1, "login page");
+
+        assert!(!routes.begin_check(at(5)));
+        assert!(routes.begin_check(at(15)));
+        routes.record_check(BTreeMap::new(), true, at(15));
+        assert_eq!(routes.failing(at(15)).count(), 0);
+        assert!(!routes.begin_check(at(900)));
+
+        routes.set_routes(&plan(&[81], None));
+        assert!(routes.begin_check(at(900)));
     }
 
     /// Returns the first and the last second at which the route fails, given the served and the failed

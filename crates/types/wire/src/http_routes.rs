@@ -124,12 +124,16 @@ pub enum CertificateProblemCode {
     Other,
 }
 
-/// What the auth servers of a host's routes answer to a visitor without credentials.
+/// What the auth servers of a host's routes answer to a visitor without credentials, and whether their
+/// targets have a trusted certificate.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct GuardCheck {
     /// The paths of the routes whose auth server admits that visitor; empty text for the whole host.
     pub open_paths: Vec<String>,
+    /// By path, why a route serves nobody: its auth server is a login page, or its target is not trusted.
+    #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub refused_paths: std::collections::BTreeMap<String, String>,
 }
 
 /// The response to a request to renew a host's certificate.

@@ -12,7 +12,7 @@ use smr_model::{
 };
 use smr_proxy::{
     Backend, BackendProtocol, BasicAuth, Certificate, CertifiedKey, Challenges, ForwardAuth, Proxy,
-    Route, Target, certified_key, challenge_key,
+    Route, Target, TargetCas, certified_key, challenge_key,
 };
 
 use crate::error_chain::error_chain;
@@ -67,6 +67,10 @@ fn proxy_route(
             Some(RouteProtocol::H2c) => BackendProtocol::H2c,
             Some(RouteProtocol::Https) => BackendProtocol::Https,
         },
+        target_cas: route.verifies_target().then(|| match route.ca_certificate.as_str() {
+            "" => TargetCas::Public,
+            pem => TargetCas::Pem(pem.to_owned()),
+        }),
         is_sticky: route.sticky,
         tls: route.certificate.is_some() || route.effective_tls() != RouteTls::Off,
         auth,

@@ -1,7 +1,7 @@
 //! `allow`, `forwardAuth` and `headers`.
 
 use http::Response;
-use smr_proxy::{ForwardAuth, Route};
+use smr_proxy::{Finding, ForwardAuth, Route};
 
 use crate::support::*;
 
@@ -175,11 +175,45 @@ async fn only_the_auth_server_takes_part_in_proxy_authentication() {
     assert_eq!((admitted.status, admitted.header("seen-proxy-authorization")), (200, ""));
 }
 
+/// Answers a request without a cookie with this status and HTML, one with the cookie `json` with JSON, and
+/// any other with a page.
+async fn html_server(status: u16, body: &'static str) -> Route {
+    let (listener, address) = listen().await;
+    serve(listener, move |request, _| async move {
+        let (status, kind, body) = match request.headers().get("cookie") {
+            None => (status, "text/html", body),
+            Some(cookie) if cookie == "json" => (200, "application/json", "{}"),
+            Some(_) => (200, "text/html", "<html>Welcome</html>"),
+        };
+        Response::builder().status(status).header("content-type", kind).body(full(body)).unwrap()
+    });
+    Route { path: "/check".into(), ..route("auth.test", &[address]) }
+}
+
 #[tokio::test]
-async fn a_login_page_in_place_of_the_check_is_found() {
-    let login_page = Route { path: "/check".into(), ..route("auth.test", &[echo("login").await]) };
-    for (auth, open) in [(auth_server().await, vec![]), (login_page, vec![""])] {
-        let running = start(vec![guarded().await, auth]).await;
-        assert_eq!(running.proxy.paths_open_to_strangers("shop.test").await, open);
+async fn a_login_page_in_place_of_the_check_admits_nobody() {
+    let login_page =
+        html_server(200, "<!-- licence -->\n<!DOCTYPE html><title>Log in</title>").await;
+    let running = start(vec![guarded().await, login_page]).await;
+
+    for cookie in ["json", "a=b"] {
+        assert_eq!(running.ask(get("shop.test", "/").header("cookie", cookie)).await.status, 503);
+    }
+    running.assert_unavailable("shop.test", "not its login page").await;
+
+    let checks = running.proxy.check_routes(None).await;
+    assert!(matches!(checks[0].finding, Finding::Refused(_)), "{checks:?}");
+}
+
+#[tokio::test]
+async fn an_auth_server_may_admit_strangers_without_a_page_and_users_with_one() {
+    for (status, body, finding) in
+        [(200, "OK", Finding::AdmitsStrangers), (401, "<html>Log in</html>", Finding::Sound)]
+    {
+        let running = start(vec![guarded().await, html_server(status, body).await]).await;
+
+        assert_eq!(running.ask(get("shop.test", "/").header("cookie", "a=b")).await.status, 200);
+        assert_eq!(running.ask(get("shop.test", "/")).await.status, status);
+        assert_eq!(running.proxy.check_routes(Some("shop.test")).await[0].finding, finding);
     }
 }

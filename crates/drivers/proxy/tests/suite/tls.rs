@@ -12,8 +12,8 @@ use rustls::{
     version::{TLS12, TLS13},
 };
 use smr_proxy::{
-    BackendProtocol, Certificate, CertificateError, CertifiedKey, Challenges, HEALTH_PATH, Route,
-    Target, certified_key, challenge_key,
+    BackendProtocol, Certificate, CertificateError, CertifiedKey, Challenges, Finding, HEALTH_PATH,
+    Route, Target, TargetCas, certified_key, challenge_key,
 };
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
@@ -334,6 +334,78 @@ async fn an_https_backend_may_have_any_certificate_and_omit_close_notify() {
         write(&mut backend, "HTTP/1.0 200 OK\r\n\r\nup").await;
         drop(backend);
         answer(sent).await.assert(200, "up");
+    }
+}
+
+/// Returns a route to a target that shows this certificate.
+async fn https_target((chain, key): &(String, String), cas: Option<TargetCas>) -> Route {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let resolver = rustls::sign::SingleCertAndKey::from(certified_key(chain, key).unwrap());
+    let config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(resolver));
+    let acceptor = TlsAcceptor::from(Arc::new(config));
+
+    let (listener, address) = listen().await;
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let Ok(mut stream) = acceptor.accept(stream).await else { continue };
+            // A check closes its connection after the handshake.
+            if tokio::io::AsyncReadExt::read(&mut stream, &mut [0; 4096])
+                .await
+                .is_ok_and(|it| it > 0)
+            {
+                write(&mut stream, "HTTP/1.0 200 OK\r\n\r\nup").await;
+            }
+        }
+    });
+    Route {
+        protocol: BackendProtocol::Https,
+        target: Target::External(address.to_string()),
+        target_cas: cas,
+        ..route("nas.test", &[])
+    }
+}
+
+#[tokio::test]
+async fn a_target_needs_a_trusted_certificate_for_its_own_name_or_that_of_the_route() {
+    let mut params = CertificateParams::new([]).unwrap();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.distinguished_name.push(rcgen::DnType::CommonName, "company");
+    let ca_key = KeyPair::generate().unwrap();
+    let ca = (params.self_signed(&ca_key).unwrap().pem(), ca_key.serialize_pem());
+
+    let issuer = rcgen::Issuer::new(params, ca_key);
+    let signed = |name: &str| {
+        let (key, params) =
+            (KeyPair::generate().unwrap(), CertificateParams::new([name.to_owned()]));
+        (params.unwrap().signed_by(&key, &issuer).unwrap().pem(), key.serialize_pem())
+    };
+    let own_ca = || Some(TargetCas::Pem(ca.0.clone()));
+
+    for (certificate, cas, refusal) in [
+        (signed("nas.test"), Some(TargetCas::Public), Some("not trusted")),
+        (pem("nas.test", Vec::new()), own_ca(), Some("not trusted")),
+        (signed("other.test"), own_ca(), Some("another name")),
+        (signed("nas.test"), own_ca(), None),
+        (signed("127.0.0.1"), own_ca(), None),
+        // As `openssl req -x509` makes it: a CA without a name.
+        (ca.clone(), own_ca(), None),
+        (signed("other.test"), None, None),
+    ] {
+        let running = start(vec![https_target(&certificate, cas).await]).await;
+        let status = running.ask(get("nas.test", "/")).await.status;
+        let found = running.proxy.check_routes(None).await.pop().map(|it| it.finding);
+
+        match (refusal, found) {
+            (Some(expected), Some(Finding::Refused(cause))) => {
+                assert!(status == 502 && cause.contains(expected), "{status}: {cause}");
+            }
+            (None, None | Some(Finding::Sound)) => assert_eq!(status, 200),
+            other => panic!("{other:?}"),
+        }
     }
 }
 
