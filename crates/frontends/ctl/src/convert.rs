@@ -9,7 +9,7 @@ use std::{
 };
 
 use smr_cli_runtime::{args::ConvertArgs, error::Error, settings::Settings};
-use smr_model::Spec;
+use smr_model::{OMITTED_SECRET, Spec, to_yaml};
 use smr_pack::{LoadedSources, SourceText};
 
 use super::{DONE, Outcome};
@@ -29,12 +29,19 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
     for warning in validate(&loaded.sources)? {
         settings.printer.note(format_args!("warning: {warning}"));
     }
+    let reveals = args.reveal || args.output.is_some();
     if loaded.objects.iter().any(|(kind, _)| kind == "secret") {
-        settings.printer.note(
-            "warning: the definitions contain the values of secrets; do not share or commit them",
-        );
+        settings.printer.note(if reveals {
+            "note: the definitions contain the values of secrets; do not share or commit them"
+        } else {
+            "note: secrets are masked, so `apply` refuses this output; `--reveal` and `-o DIR` keep them"
+        });
     }
-    let texts: Vec<String> = loaded.sources.iter().map(with_endpoint).collect();
+
+    let text = |source| {
+        without_secret(source).filter(|_| !reveals).unwrap_or_else(|| with_endpoint(source))
+    };
+    let texts: Vec<String> = loaded.sources.iter().map(text).collect();
     let Some(dir) = args.output else {
         settings.printer.text(&texts.join("---\n"))?;
         return Ok(DONE);
@@ -52,6 +59,16 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
         settings.printer.line(dir.join(name).display())?;
     }
     Ok(DONE)
+}
+
+/// Returns the text of a `secret` without its content, because many can read the log of a pipeline.
+fn without_secret(source: &SourceText) -> Option<String> {
+    let mut definition = source.parse().documents.pop()?.definition;
+    let Spec::Secret(spec) = &mut definition.spec else { return None };
+
+    spec.data.append(&mut spec.binary_data);
+    spec.data.values_mut().for_each(|value| OMITTED_SECRET.clone_into(value));
+    Some(to_yaml(&definition))
 }
 
 /// Returns the text of a definition, with `endpoint: vip` added if applying the Compose file would
@@ -168,6 +185,17 @@ mod tests {
             }
         }
         assert_eq!(with_address, ["web"]);
+    }
+
+    #[test]
+    fn a_printed_secret_lacks_its_content_and_cannot_be_applied() {
+        let text = "kind: secret\nmeta: {group: a, name: b}\nspec: {data: {a: hunter2}, binaryData: {b: aHVudGVy}}";
+        let source = |text: &str| SourceText::new("compose.yaml".to_owned(), text.to_owned());
+
+        let printed = without_secret(&source(text)).unwrap();
+        assert!(!printed.contains("hunter2") && !printed.contains("aHVudGVy"), "{printed}");
+        assert!(source(&printed).parse().errors().any(|it| it.hint.contains("--reveal")));
+        assert_eq!(without_secret(&source(&text.replace("secret", "resource"))), None);
     }
 
     #[test]
