@@ -71,7 +71,7 @@ fn a_viewer_reads_but_neither_writes_nor_sees_secrets() {
     add_context(&node, "watcher", &authority, Role::Viewer, Timestamp::now());
 
     let read = node.ok(&["--context", "watcher", "get", "configuration/safe/settings"]).unwrap();
-    assert!(read.contains("blue"), "{read}");
+    assert!(read.contains("******") && !read.contains("blue"), "{read}");
     for command in ["get", "inspect"] {
         let masked = node.ok(&["--context", "watcher", command, "secret/safe/key"]).unwrap();
         assert!(!masked.contains("c2VjcmV0"), "{masked}");
@@ -105,7 +105,7 @@ fn a_user_created_on_the_command_line_has_the_rights_of_its_role() {
     node.ok(&["context", "import", "--name", "bob", line.trim()]).unwrap();
 
     let read = node.ok(&["--context", "bob", "get", "configuration/safe/settings"]).unwrap();
-    assert!(read.contains("blue"), "{read}");
+    assert!(read.contains("******") && !read.contains("blue"), "{read}");
     let other = node.file("other.yaml", &CONFIGURATION.replace("blue", "red")).unwrap();
     let output = node.smrctl(&["--context", "bob", "apply", &other]).unwrap();
     assert_eq!(output.code, 1, "{output:?}");

@@ -12,6 +12,14 @@ kind: secret
 meta: {group: m, name: db}
 spec: {data: {password: MARK-secret, encoded: TUFSSy1kZWNvZGVk, lines: "first\nMARK-second-line", nul: "MARK-nul\0"}}
 ---
+kind: resource
+meta: {group: m, name: files}
+spec: {data: {.env: A=MARK-file}}
+---
+kind: configuration
+meta: {group: m, name: settings}
+spec: {data: {token: MARK-configuration}}
+---
 kind: httpauth
 meta: {group: m, name: staff}
 spec: {username: staff, password: MARK-httpauth}
@@ -33,7 +41,7 @@ const REPLICAS: &[(&str, &str, &str, &str)] = &[
         "",
         r#"entrypoint: [sh, -c, "sleep 1000", MARK-entrypoint], args: [MARK-argument],
   configuration: {host: MARK-hostname, dir: MARK-directory}, hostname: (( .host )), envs: [A=MARK-env],
-  labels: {a: '(( lookup "secret/m/db:password" ))'}, logging: {driver: json-file, options: {env: A}},
+  labels: {a: '(( lookup "secret/m/db:password" ))'}, logging: {driver: json-file, options: {env: A, tag: MARK-log-option}},
   volumes: [{hostPath: 'DIR/(( lookup "secret/m/db:password" ))', mountPoint: /a},
     {hostPath: 'DIR/(( .dir ))', mountPoint: /b}],
   readiness: [{command: [echo, MARK-readiness]}], liveness: [{command: [echo, MARK-liveness]}]"#,
@@ -131,7 +139,7 @@ fn no_marker_reaches_a_viewer_the_log_or_the_store() {
     let docker = |line: &str| node.docker(&line.split(' ').collect::<Vec<_>>()).unwrap();
     for (line, code) in [
         (
-            "run -d --name run -e A=MARK-run --health-cmd MARK-run-check busybox sh -c sleep\t1000 MARK-run-argument",
+            "run -d --name run --log-opt tag=MARK-run-log -e A=MARK-run --health-cmd MARK-run-check busybox sh -c sleep\t1000 MARK-run-argument",
             0,
         ),
         (
@@ -142,7 +150,10 @@ fn no_marker_reaches_a_viewer_the_log_or_the_store() {
         ("commit run committed:1", 0),
         ("run -d --name of-image committed:1", 0),
         ("run -d --name refused busybox MARK-refused", 127),
-        ("service create -d --name s --no-resolve-image -e A=MARK-service busybox MARK-task", 0),
+        (
+            "service create -d --name s --no-resolve-image --log-driver local --log-opt tag=MARK-service-log -e A=MARK-service busybox MARK-task",
+            0,
+        ),
         (
             "service update -d --label-add io.smr.jobs.a.cron=@yearly --label-add io.smr.jobs.a.command=MARK-stack s",
             0,
@@ -178,6 +189,10 @@ fn no_marker_reaches_a_viewer_the_log_or_the_store() {
     ] {
         crate::backups::wait_output(&node, &["alerts", "-o", "json"], alert, true).unwrap();
     }
+
+    // Docker's API has the content of a config in base64.
+    let configs = viewer.send("GET", "/configs", b"").unwrap().body;
+    assert!(configs.contains("\"Data\":\"KioqKioq\""), "{configs}");
 
     let (names, mut found) = (Names::read(&viewer), BTreeSet::new());
     let routes: Vec<_> = routes(&viewer).into_iter().filter(|it| it.is_for_viewers).collect();

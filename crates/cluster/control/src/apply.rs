@@ -245,6 +245,12 @@ impl Control {
             let hint = "send an object such as `{\"spec\": {\"replicas\": 2}}`";
             return Err(Error::invalid(key, "", "a patch must be a JSON object", hint));
         }
+        if let Some(mode) =
+            smr_model::ambiguous_mode(patch).filter(|_| key.kind == smr_model::Kind::Containers)
+        {
+            let message = format!("the number {mode} is the file mode 0{mode:o}");
+            return Err(Error::invalid(key, "", message, format!("write \"0{mode}\" in quotes")));
+        }
         self.strict_barrier().await?;
         let stored = self.object(key).await?.ok_or_else(|| Error::NoObject { key: key.clone() })?;
         let mut value = to_value(&stored.definition);

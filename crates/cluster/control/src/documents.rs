@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_model::{
-    Definition, Document, Issue, ObjectKey, Parsed, Severity, SourceName, parse, parse_value,
+    Definition, Document, Issue, ObjectKey, Parsed, Severity, SourceName, parse, parse_for_removal,
+    parse_value,
 };
 use smr_wire::{ErrorDetail, Warning};
 
@@ -21,13 +22,13 @@ impl Documents {
     /// Parses YAML or JSON documents.
     pub(crate) fn read(body: &str, source: &str) -> Result<Self, Error> {
         check_decrypted(body, source)?;
-        Self::read_encrypted(body, source)
+        Self::from_parsed(parse(body, &SourceName::new(source)), source)
     }
 
-    /// Like [`read`](Self::read), but accepts SOPS-encrypted values. For callers that need only the
-    /// object keys.
+    /// Like [`read`](Self::read), but accepts SOPS-encrypted values and what only an apply refuses. For
+    /// callers that need only the object keys.
     pub(crate) fn read_encrypted(body: &str, source: &str) -> Result<Self, Error> {
-        Self::from_parsed(parse(body, &SourceName::new(source)), source)
+        Self::from_parsed(parse_for_removal(body, &SourceName::new(source)), source)
     }
 
     /// Parses one definition from JSON.

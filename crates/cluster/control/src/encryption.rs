@@ -1,7 +1,8 @@
-//! One-time migration that encrypts container variables stored in plain text by older versions.
+//! One-time migration that encrypts the variables and files stored in plain text by older versions.
 
 use smr_keyspace::{GITOPS, HISTORY, OBJECTS, RowKey};
-use smr_state::{KeyRange, KeyValue, RangeQuery, Txn};
+use smr_model::{Feature, Kind};
+use smr_state::{KeyRange, KeyValue, MAX_TXN_BYTES, RangeQuery, Txn};
 
 use crate::{Control, Error, record::StoredRecord};
 
@@ -11,9 +12,11 @@ use crate::{Control, Error, record::StoredRecord};
 const MIGRATED_PREFIXES: [&str; 3] = [OBJECTS.prefix(), HISTORY.prefix(), GITOPS.prefix()];
 /// Number of records per read and per transaction.
 const BATCH_SIZE: usize = 100;
+/// The size from which a transaction gets no more records.
+const BATCH_BYTES: usize = 256 << 10;
 
 impl Control {
-    /// Encrypts all plain-text container variables, as the leader of `term`. Returns the number of
+    /// Encrypts all plain-text variables and files, as the leader of `term`. Returns the number of
     /// records rewritten.
     ///
     /// Objects keep their generation, so no rollout starts and no container is replaced.
@@ -25,12 +28,21 @@ impl Control {
             loop {
                 let range = KeyRange::Range { start, end: end.clone() };
                 let query = RangeQuery { limit: BATCH_SIZE, ..RangeQuery::new(range) };
-                let found = self.scan(query)?.kvs;
+                let mut found = self.scan(query)?.kvs;
+                found.truncate(batch_len(&found));
                 let Some(last) = found.last() else { break };
                 start = format!("{}\0", last.key);
                 count += self.encrypt_records(term, &found).await?;
                 // Most batches write nothing, and a new leader has more urgent work.
                 tokio::task::yield_now().await;
+            }
+        }
+
+        // The store's earlier revisions still have the plain text, and each backup contains them.
+        if count > 0 {
+            match self.store().compact(self.revision()).await.map_err(Error::from) {
+                Ok(()) | Err(Error::Compacted { .. }) => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(count)
@@ -71,6 +83,26 @@ impl Control {
         }
         let key = OBJECTS.key_of(kv).or_else(|| HISTORY.key_of(kv).map(|(key, _)| key));
         let Some(key) = key else { return Ok(None) };
-        StoredRecord::encrypt_legacy(kv, &key, &self.inner.data_key)
+
+        // An older member would store them in plain text again, and cannot read large ones.
+        if matches!(key.kind, Kind::Configuration | Kind::Resource)
+            && self.older_node(Feature::SafeDefaults)?.is_some()
+        {
+            return Ok(None);
+        }
+
+        // A record that no transaction can hold must not keep the others from being encrypted.
+        let encrypted = StoredRecord::encrypt_legacy(kv, &key, &self.inner.data_key)?;
+        Ok(encrypted.filter(|value| value.len() + 2 * kv.key.len() < MAX_TXN_BYTES))
     }
+}
+
+/// Returns how many of these records fit into a transaction. That is at least one.
+fn batch_len(records: &[KeyValue]) -> usize {
+    let mut bytes = 0;
+    let fits = |kv: &&KeyValue| {
+        bytes += kv.value.len();
+        bytes <= BATCH_BYTES
+    };
+    records.iter().take_while(fits).count().max(1)
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use smr_keyspace::RowKey;
-use smr_model::{Kind, mask_changed_variable};
+use smr_model::{Kind, content_fields, mask_changed_variable};
 use smr_pki::DataKey;
 use smr_state::KeyValue;
 use smr_wire::{FieldChange, GitopsStatus};
@@ -26,18 +26,20 @@ struct StoredStatus {
     sealed: Option<String>,
 }
 
-/// Masks variables and volume options in the changes, and returns the originals of the affected
+/// Masks variables, files and volume options in the changes, and returns the originals of the affected
 /// changes.
 fn mask(status: &mut GitopsStatus) -> Changes {
     let mut masked = Changes::new();
     for (index, object) in status.objects.iter_mut().enumerate() {
-        if !matches!(object.key.kind, Kind::Containers | Kind::Volume) {
+        let content = content_fields(object.key.kind);
+        if object.key.kind != Kind::Containers && content.is_empty() {
             continue;
         }
         let unmasked = object.changes.clone();
         for change in &mut object.changes {
+            let pointer = format!("/{}", change.path.replace('.', "/"));
             for value in change.old.iter_mut().chain(&mut change.new) {
-                if change.path.starts_with("spec.driver_opts") {
+                if content.iter().any(|field| pointer.starts_with(field)) {
                     *value = smr_model::MASK.into();
                 }
                 mask_changed_variable(&change.path, value);
@@ -93,10 +95,12 @@ impl Control {
     /// Returns the record with its variables encrypted, if an older version stored them in plain
     /// text.
     pub(crate) fn encrypted_gitops_status(&self, kv: &KeyValue) -> Result<Option<Vec<u8>>, Error> {
-        let StoredStatus { status, sealed } = smr_keyspace::decode(kv)?;
-        if sealed.is_some() || mask(&mut status.clone()).is_empty() {
+        let StoredStatus { mut status, .. } = smr_keyspace::decode(kv)?;
+        if mask(&mut status).is_empty() {
             return Ok(None);
         }
+
+        let status = decode(kv, &self.inner.data_key, Disclosure::Everything)?;
         encode(&RowKey::listed(kv), &status, &self.inner.data_key).map(Some)
     }
 }

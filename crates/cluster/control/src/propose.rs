@@ -114,6 +114,7 @@ impl Control {
         for Replacement { wanted, stored } in &replacements {
             self.check_volume_change(wanted, *stored)?;
         }
+        self.refuse_new_hazards(&replacements)?;
 
         let mut admission = self.admit_ingress_without(&replacements, leaving)?;
         let as_written: Vec<_> = comparisons
@@ -252,7 +253,7 @@ impl Control {
         if owner.is_none() {
             wanted.meta.owner = live_owner;
         }
-        if key.kind.is_confidential() || key.kind == smr_model::Kind::Volume || wanted.is_masked() {
+        if key.kind.is_confidential() || wanted.is_masked() {
             let mut value = to_value(&wanted);
             let old = stored.as_ref().map(|stored| to_value(&stored.definition));
             if let Some(path) = unmask(&mut value, old.as_ref(), key.kind) {

@@ -3,15 +3,16 @@
 //! For `containers`, the plain-text part of a record is the masked form shown to viewers. Their
 //! lists and watches therefore need no decryption, however many objects there are.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io::Write as _};
 
+use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use smr_keyspace::OBJECTS;
 use smr_model::{
-    Definition, Kind, MASK, ObjectKey, confidential, hide_login, mask_variables, redact,
-    restore_variables, variable_fields,
+    Definition, Kind, MASK, ObjectKey, confidential, content_fields, hide_login, mask_variables,
+    redact, restore_variables, spec::DataSpec, variable_fields,
 };
 use smr_pki::{DataKey, ExposeSecret as _, Role};
 use smr_placement::release::Lineage;
@@ -20,14 +21,14 @@ use smr_wire::Object;
 
 use crate::{Error, generation_inputs::GenerationInputs};
 
-/// The options of a volume may contain the password of a network file system.
-const DRIVER_OPTIONS: &str = "/spec/driver_opts";
+/// The first bytes of compressed values, with which no JSON begins.
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
 /// How much of a definition a response reveals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disclosure {
-    /// For viewers: confidential kinds, credentials and container inputs such as variables are
-    /// masked.
+    /// For viewers: confidential kinds, credentials, files and container inputs such as variables
+    /// are masked.
     Viewer,
     /// For operators and administrators: values of confidential kinds and credentials are masked.
     Operator,
@@ -189,6 +190,10 @@ impl StoredRecord {
 
     /// Encrypts the definition's confidential values, bound to the object's key.
     fn encrypt(&mut self, key: &ObjectKey, data_key: &DataKey) -> Result<(), Error> {
+        let is_compressed = matches!(key.kind, Kind::Configuration | Kind::Resource)
+            && DataSpec::deserialize(&self.definition["spec"])
+                .is_ok_and(|it| it.is_stored_compressed());
+
         let mut secrets = Map::new();
         if key.kind == Kind::Containers {
             let unmasked = self.definition.clone();
@@ -203,7 +208,7 @@ impl StoredRecord {
             }
             self.masked = !secrets.is_empty();
         } else {
-            for pointer in confidential(key.kind).iter().chain(&[DRIVER_OPTIONS]) {
+            for pointer in confidential(key.kind).iter().chain(content_fields(key.kind)) {
                 if let Some(value) = take(&mut self.definition, pointer) {
                     secrets.insert((*pointer).to_owned(), value);
                 }
@@ -211,26 +216,30 @@ impl StoredRecord {
         }
         if !secrets.is_empty() {
             let key = OBJECTS.path(key);
-            let encrypted = data_key.encrypt(&key, Value::Object(secrets).to_string().as_bytes());
+            let plain = Value::Object(secrets).to_string().into_bytes();
+            let plain = if is_compressed { compress(&plain) } else { plain };
+            let encrypted = data_key.encrypt(&key, &plain);
             self.sealed = Some(encrypted.map_err(|source| Error::Encryption { key, source })?);
         }
         Ok(())
     }
 
-    /// Returns the record fully encrypted, if an older version stored container variables in plain
+    /// Returns the record fully encrypted, if an older version stored variables or files in plain
     /// text. The generation and its start revision are preserved.
     pub(crate) fn encrypt_legacy(
         kv: &KeyValue,
         key: &ObjectKey,
         data_key: &DataKey,
     ) -> Result<Option<Vec<u8>>, Error> {
-        if !matches!(key.kind, Kind::Containers | Kind::Volume) {
+        let content = content_fields(key.kind);
+        if key.kind != Kind::Containers && content.is_empty() {
             return Ok(None);
         }
         let mut record = Self::decode(kv)?;
         let mut redacted = record.definition.clone();
         mask_variables(&mut redacted);
-        if redacted == record.definition && redacted.pointer(DRIVER_OPTIONS).is_none() {
+        if redacted == record.definition && content.iter().all(|it| redacted.pointer(it).is_none())
+        {
             return Ok(None);
         }
         record.decrypt(&OBJECTS.path(key), data_key)?;
@@ -276,6 +285,10 @@ impl StoredRecord {
             Disclosure::Everything => {}
         }
         smr_model::stored_routes::set_locked(&mut self.definition, false);
+        if let Some(spec) = self.definition.get_mut("spec").filter(|_| key.kind == Kind::Containers)
+        {
+            smr_model::stored_routes::default_verify(spec, false);
+        }
         Ok(Object {
             key,
             definition: self.definition,
@@ -296,8 +309,19 @@ pub(crate) fn decrypt_json<T: DeserializeOwned>(
 ) -> Result<T, Error> {
     let plain = data_key.decrypt(path, encrypted);
     let plain = plain.map_err(|source| Error::Encryption { key: path.to_owned(), source })?;
-    serde_json::from_slice(plain.expose_secret())
-        .map_err(|source| Error::Damaged { key: path.to_owned(), source })
+    let plain: &[u8] = plain.expose_secret();
+
+    let value = if plain.starts_with(&GZIP_MAGIC) {
+        serde_json::from_reader(std::io::BufReader::new(GzDecoder::new(plain)))
+    } else {
+        serde_json::from_slice(plain)
+    };
+    value.map_err(|source| Error::Damaged { key: path.to_owned(), source })
+}
+
+fn compress(plain: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(plain).and_then(|()| encoder.finish()).expect("writing to memory cannot fail")
 }
 
 fn mask_for_viewers(definition: &mut Value, kind: Kind) {
@@ -305,8 +329,10 @@ fn mask_for_viewers(definition: &mut Value, kind: Kind) {
     if kind == Kind::Containers {
         mask_variables(definition);
     }
-    let options = definition.pointer_mut(DRIVER_OPTIONS).and_then(Value::as_object_mut);
-    options.into_iter().flat_map(|it| it.values_mut()).for_each(|it| *it = MASK.into());
+    for pointer in content_fields(kind) {
+        let content = definition.pointer_mut(pointer).and_then(Value::as_object_mut);
+        content.into_iter().flat_map(|it| it.values_mut()).for_each(|it| *it = MASK.into());
+    }
 }
 
 /// Serializes a definition to its canonical JSON form.
@@ -333,7 +359,7 @@ pub(crate) fn unmask(new: &mut Value, old: Option<&Value>, kind: Kind) -> Option
     if kind == Kind::Gitops {
         return unmask_repo_url(new, old);
     }
-    let missing = confidential(kind).iter().chain(&[DRIVER_OPTIONS]).find_map(|pointer| {
+    let missing = confidential(kind).iter().chain(content_fields(kind)).find_map(|pointer| {
         let old = old.and_then(|old| old.pointer(pointer));
         unmask_at(new.pointer_mut(pointer)?, old, &pointer[1..].replace('/', "."))
     });

@@ -172,6 +172,7 @@ impl ClusterView {
         self.stopped = control.stopped_releases()?;
         self.gitops = control.gitops(None).await?.items;
         self.jobs = control.jobs().await?.items;
+        self.hazards = control.stored_hazards()?;
         (self.routes, self.unavailable) = smr_certificates::route_statuses(control, now).await?;
 
         let troubles = control.scan(TROUBLES.query())?.kvs;

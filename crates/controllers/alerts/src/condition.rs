@@ -17,7 +17,7 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_control::Rollouts;
+use smr_control::{Rollouts, StoredHazard};
 use smr_model::{
     Kind, NodeTroubles, ObjectKey, ReleaseStatus, ReplicaKey, ReplicaState, ReplicaStatus,
 };
@@ -31,7 +31,8 @@ const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
 
 /// The kinds of alerts that resolve without a quiet period, because their advice is then wrong or
 /// could harm data. Their subjects never count as removed.
-const RESOLVED_AT_ONCE: [&str; 5] = ["data/", "guard/", "release/", "receiver/", "trust/"];
+const RESOLVED_AT_ONCE: [&str; 6] =
+    ["data/", "guard/", "release/", "receiver/", "trust/", "unsafe/"];
 
 /// The cluster state that conditions are derived from.
 #[derive(Debug, Default)]
@@ -49,6 +50,7 @@ pub(crate) struct ClusterView {
     pub(crate) jobs: Vec<smr_wire::JobView>,
     pub(crate) data: Vec<DataProblem>,
     pub(crate) opened_ports: Vec<smr_control::OpenedPorts>,
+    pub(crate) hazards: Vec<StoredHazard>,
     pub(crate) certificates: Vec<CertificateInfo>,
     pub(crate) authorities: Vec<AuthorityInfo>,
     /// The certificates of routes, by host.
@@ -233,6 +235,7 @@ impl ClusterView {
         evaluation
             .conditions
             .extend(self.exposures.iter().map(|it| workers::exposure_condition(it, now)));
+        evaluation.conditions.extend(self.hazards.iter().map(hazard_condition));
         self.evaluate_nodes(&mut evaluation, now);
         self.evaluate_links(&mut evaluation, now);
         self.evaluate_certificates(&mut evaluation, now);
@@ -306,6 +309,14 @@ fn data_condition(problem: &DataProblem) -> (String, Condition) {
     let condition = Condition::new(state, &reason.message, "smrctl volume ls", *since);
     let object = format!("data/{group}/{name}/{node}/{}", source.trim_start_matches('/'));
     (object, condition.on(node).of_service(group, name))
+}
+
+fn hazard_condition(StoredHazard { key, since, hazard }: &StoredHazard) -> (String, Condition) {
+    let reason = format!("{}: {}; {}", hazard.path, hazard.message, hazard.hint);
+    let condition = Condition::new("unsafe", reason, format!("smrctl get {}", key.short()), *since);
+
+    let condition = condition.warning_if(true).of_service(&key.group, &key.name);
+    (format!("unsafe/{}", key.short()), condition)
 }
 
 /// Returns `GROUP/NAME`.

@@ -1,4 +1,4 @@
-//! Encrypts container variables that older versions stored in plain text, and removes the messages that
+//! Encrypts the variables and files that older versions stored in plain text, and removes the messages that
 //! they stored unmasked.
 //!
 //! The migration waits until every member encrypts variables itself. Older members can read
@@ -27,6 +27,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         let all_have = |feature| term.control().older_node(feature).map(|node| node.is_none());
         let members = Members {
             encrypt: all_have(Feature::EncryptedVariables)?,
+            encrypt_files: all_have(Feature::SafeDefaults)?,
             mask_runs: all_have(Feature::MaskedRuns)?,
         };
         if migrated_for != Some(members) {
@@ -50,6 +51,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Members {
     encrypt: bool,
+    encrypt_files: bool,
     mask_runs: bool,
 }
 
@@ -57,7 +59,7 @@ async fn migrate(term: &Term, members: Members) -> Result<(), Error> {
     if members.encrypt {
         let count = term.control().encrypt_variables(term.number).await?;
         if count > 0 {
-            tracing::info!(count, "encrypted stored container variables");
+            tracing::info!(count, "encrypted stored variables and files");
         }
     }
     term.control().remove_unmasked_messages(members.mask_runs).await

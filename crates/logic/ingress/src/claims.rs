@@ -103,10 +103,6 @@ pub fn guard_warnings(
     all: &BTreeMap<ObjectKey, &Definition>,
 ) -> Vec<String> {
     let routes = || all.values().flat_map(|it| routes_of(it));
-    let has_no_password = |name: &smr_model::spec::ObjectNameRef| {
-        let key = ObjectKey::new(smr_model::Kind::Httpauth, &name.group, &name.name);
-        matches!(all.get(&key).map(|it| &it.spec), Some(Spec::Httpauth(auth)) if !auth.username.is_empty() && auth.password.is_empty())
-    };
 
     let warning = |route: &Route| {
         let key = route.key();
@@ -118,11 +114,7 @@ pub fn guard_warnings(
                  replica of it, or let the replicas share their sessions"
             ))
         } else {
-            let auth = route.auth.as_ref().filter(|it| has_no_password(it))?;
-            Some(format!(
-                "route `{key}` needs no password: `httpauth/{}/{}` has an empty one",
-                auth.group, auth.name
-            ))
+            None
         }
     };
     let own = claimants.iter().filter_map(|it| all.get(it)).flat_map(|it| routes_of(it));

@@ -10,6 +10,7 @@ mod dashboard;
 mod explain;
 mod generations;
 mod ground;
+mod hazards;
 mod ingress;
 mod keys;
 mod members;

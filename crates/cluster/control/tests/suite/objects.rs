@@ -66,7 +66,7 @@ async fn an_error_in_one_document_changes_nothing() {
 async fn warnings_are_reported_along_with_errors() {
     let it = control().await;
     let body =
-        "kind: containers\nmeta: {group: g, name: web}\nspec:\n  imagee: web\n  replcas: 2\n";
+        "kind: containers\nmeta: {group: g, name: web}\nspec:\n  picture: web\n  colour: red\n";
     let error = it.apply(body, "w.yaml", false, &kim()).await.unwrap_err();
     assert_eq!(error.to_string(), "w.yaml:4:3: spec.image: is missing");
     let Error::Invalid { details } = error else { panic!() };

@@ -140,7 +140,8 @@ fn patches() -> Vec<Vec<Value>> {
         json!({"initContainer": {"image": "b"}}),
     ]];
     let mut uncovered = Vec::new();
-    for (field, schema) in fields {
+    // `nodes` has no valid value.
+    for (field, schema) in fields.iter().filter(|(field, _)| *field != "nodes") {
         let values =
             Some(written(field)).filter(|it| !it.is_empty()).unwrap_or_else(|| samples(schema));
         let valid_in = |context: Value| {

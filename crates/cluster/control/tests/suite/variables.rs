@@ -1,4 +1,4 @@
-//! Container variables: masking, storage, and applying masked definitions.
+//! Container variables and files: masking, storage, and applying masked definitions.
 
 use crate::support::{Fixture, containers, control, kim};
 use serde_json::{Value, json};
@@ -173,4 +173,80 @@ async fn differences_from_a_repository_are_stored_encrypted_and_shown_by_role() 
     };
     assert_eq!(values(&it.for_role(Role::Viewer)).await, ["NEW=******", "17"]);
     assert_eq!(values(&it.for_role(Role::Operator)).await, ["NEW=hunter2", "17"]);
+}
+
+fn files(kind: Kind, content: &str) -> (ObjectKey, String) {
+    let spec = json!({"data": {".env": content}});
+    let text = json!({"kind": kind, "meta": {"group": "g", "name": "env"}, "spec": spec});
+    (ObjectKey::new(kind, "g", "env"), text.to_string())
+}
+
+#[tokio::test]
+async fn files_and_configurations_are_encrypted_and_masked_like_variables() {
+    for kind in [Kind::Resource, Kind::Configuration] {
+        let it = control().await;
+        let (key, text) = files(kind, "OLD=hunter2");
+        it.apply(&text, "t", false, &kim()).await.unwrap();
+        it.apply(&files(kind, "NEW=hunter2").1, "t", false, &kim()).await.unwrap();
+        assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
+
+        let shown = async |role| it.for_role(role).get(&key, false).await.unwrap().definition;
+        assert_eq!(shown(Role::Operator).await["spec"]["data"], json!({".env": "NEW=hunter2"}));
+        let masked = shown(Role::Viewer).await;
+        assert_eq!(masked["spec"]["data"], json!({".env": "******"}));
+        let same = it.apply(&masked.to_string(), "t", false, &kim()).await.unwrap();
+        assert_eq!(same.results[0].action, ApplyAction::Unchanged);
+
+        let mut status = repository();
+        status.objects[0].key = key.clone();
+        status.objects[0].changes[0].path = "spec.data..env".to_owned();
+        make_old(&it).await;
+        it.store()
+            .put(GITOPS.path(("g", "app")), serde_json::to_vec(&status).unwrap())
+            .await
+            .unwrap();
+        assert_eq!(shown(Role::Viewer).await, masked);
+        let plain_revision = RangeQuery::prefix("/smr/").at(it.revision());
+
+        assert_eq!(
+            it.encrypt_variables(term(&it).await).await.unwrap(),
+            3,
+            "two versions, repository"
+        );
+        assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
+        assert!(it.store().range(&plain_revision).is_err(), "a backup would contain it");
+        assert_eq!(it.object(&key).await.unwrap().unwrap().generation, 2);
+        assert_eq!(it.gitops_status("g", "app").unwrap(), Some(status));
+    }
+}
+
+#[tokio::test]
+async fn large_files_can_still_be_changed_and_migrated() {
+    // As a binary file is stored. Two versions of it almost fill a transaction in plain text.
+    let content = |mut state: u64| -> String {
+        let next = |_| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            char::from(
+                b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
+                    [(state >> 58) as usize],
+            )
+        };
+        (0..880_000).map(next).collect()
+    };
+
+    let it = control().await;
+    for (name, seed) in [("a", 1), ("a", 2), ("b", 3), ("c", 4)] {
+        let text =
+            files(Kind::Resource, &content(seed)).1.replacen("\"env\"", &format!("\"{name}\""), 1);
+        it.apply(&text, "t", false, &kim()).await.unwrap();
+    }
+    make_old(&it).await;
+    assert_eq!(
+        it.encrypt_variables(term(&it).await).await.unwrap(),
+        5,
+        "four versions, repository"
+    );
+
+    let object = it.get(&ObjectKey::new(Kind::Resource, "g", "a"), true).await.unwrap();
+    assert!(object.definition["spec"]["data"][".env"] == content(2));
 }
