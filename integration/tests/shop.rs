@@ -30,7 +30,8 @@ mod main_flow {
         // A second request follows the one that removes the network.
         node.apply("kind: configuration\nmeta: {group: shop, name: more}\nspec: {data: {a: b}}\n")
             .unwrap();
-        node.ok(&["remove", &example("shop"), "configuration/shop/more", "--wait"]).unwrap();
+        node.ok(&["remove", &example("shop"), "configuration/shop/more", "--volumes", "--wait"])
+            .unwrap();
         assert_eq!(node.containers("shop-").unwrap(), []);
     }
 }

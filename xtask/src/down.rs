@@ -25,7 +25,7 @@ pub(crate) fn down(purge: bool) -> Result<()> {
             if purge {
                 for example in ["examples/hello", "examples/shop"] {
                     // Ignore errors: the example may never have been applied.
-                    let _ = output(up::smrctl().args(["remove", example]));
+                    let _ = output(up::smrctl().args(["remove", "--volumes", example]));
                 }
             }
             say("stopping the node");
