@@ -209,7 +209,7 @@ impl Visit<'_> {
         let mut admission = None;
         if let Some(server) = &self.route.auth_server {
             let answer =
-                match Box::pin(server.admit(&self.client.shared, &self.route, &head, &self.origin))
+                match Box::pin(server.admit(&self.client.shared, self.route, &head, &self.origin))
                     .await?
                 {
                     Verdict::Admitted(answer) => answer,

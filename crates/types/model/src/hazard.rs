@@ -73,7 +73,9 @@ pub fn hazards(definition: &Definition) -> Vec<Hazard> {
             found.check_placement(spec);
             found.check_probes(spec);
             found.check_mounts(spec, "spec");
-            init.iter().for_each(|init| found.check_mounts(init, "initContainer"));
+            if let Some(init) = init {
+                found.check_mounts(init, "initContainer");
+            }
         }
         Spec::Httpauth(spec) if crate::htpasswd::is_hash(&spec.password) => found.add(
             Cause::HashAsPassword,
