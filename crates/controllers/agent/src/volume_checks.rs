@@ -137,7 +137,12 @@ pub(crate) async fn refuse_empty_start(
     let failed = |error| action_error(&error);
     let previous = format!("{}{PREVIOUS_SUFFIX}", spec.name);
     let previous = engine.inspect(&previous).await.map_err(failed)?;
+    let previous_image_volumes = match &previous {
+        Some(container) => engine.image_volumes(&container.image_id).await.unwrap_or_default(),
+        None => Vec::new(),
+    };
     let start = Start {
+        previous_image_volumes: &previous_image_volumes,
         definition: &object.definition,
         known: &known,
         image_volumes: &engine.image_volumes(&spec.image).await.map_err(failed)?,

@@ -24,6 +24,8 @@ pub struct Start<'a> {
     pub image_volumes: &'a [String],
     /// The mounts of the container that it replaces, if that exists and was looked at.
     pub previous_mounts: Option<&'a [Mount]>,
+    /// The paths at which the image of that container declares volumes.
+    pub previous_image_volumes: &'a [String],
 }
 
 impl<'a> Start<'a> {
@@ -73,14 +75,16 @@ impl<'a> Start<'a> {
         }
 
         // It is still mounted, so the question is whether the image has moved its data away from it.
+        let declares = |paths: &[String]| paths.iter().any(|it| is_same_path(it, &old.mount_point));
         let was_dropped = old.kind == VolumeOrigin::Image
             && !is_anonymous(spec, old)
-            && !self.image_volumes.iter().any(|path| is_same_path(path, &old.mount_point));
+            && !declares(self.image_volumes);
+        let was_moved = declares(self.previous_image_volumes) && !declares(self.image_volumes);
         let is_gained = self.previous_mounts.map_or(!old.facts.may_be_nested, |mounts| {
             mounts.iter().all(|mount| !is_same_path(&mount.target, &new.mount_point))
         });
         let is_read_only = pinning_volumes(self.known, self.definition).contains(&(old, false));
-        was_dropped || (is_nested && is_gained && !is_read_only)
+        was_dropped || ((is_nested || was_moved) && is_gained && !is_read_only)
     }
 }
 
@@ -137,7 +141,13 @@ mod tests {
         let known = &ReplicaVolumes { volumes: vec![old] };
         let image_volumes = &image_volumes.iter().map(ToString::to_string).collect::<Vec<_>>();
 
-        let start = Start { definition, known, image_volumes, previous_mounts };
+        // The previous container's image declares each of its mounts.
+        let declared: Vec<_> =
+            previous_mounts.into_iter().flatten().map(|it| it.target.clone()).collect();
+        let previous_image_volumes = &declared;
+
+        let start =
+            Start { definition, known, image_volumes, previous_mounts, previous_image_volumes };
         !start.data_left_behind(&volume(new)).is_empty()
     }
 
@@ -175,6 +185,17 @@ mod tests {
         };
         assert!(check(&["/db"]));
         assert!(!check(&["/data", "/db"]));
+    }
+
+    #[test]
+    fn an_image_may_not_move_its_volume_away_from_a_named_one() {
+        let previous = [Mount { target: "/srv/data".to_owned(), ..Mount::default() }];
+        let check = |declared| {
+            let old = volume("volume data /srv/data");
+            is_refused(DATA, old, "image a-db-1.db /db", declared, Some(&previous))
+        };
+        assert!(check(&["/db"]));
+        assert!(!check(&["/srv/data", "/db"]));
     }
 
     #[test]

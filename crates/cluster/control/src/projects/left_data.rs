@@ -94,7 +94,13 @@ impl Control {
                 continue;
             }
             let known = &ReplicaVolumes { volumes: vec![on(*node)] };
-            let start = Start { definition, known, image_volumes: &[], previous_mounts: None };
+            let start = Start {
+                definition,
+                known,
+                image_volumes: &[],
+                previous_mounts: None,
+                previous_image_volumes: &[],
+            };
             let allowed = self.allowed_nodes(definition)?;
             if allowed.iter().all(|it| start.data_left_behind(&on(*it)).is_empty()) {
                 continue;
@@ -197,7 +203,13 @@ fn lost_by_rename<'v>(
             ..(*data).clone()
         };
         let known = &ReplicaVolumes { volumes: vec![(*data).clone()] };
-        let start = Start { definition, known, image_volumes: &[], previous_mounts: None };
+        let start = Start {
+            definition,
+            known,
+            image_volumes: &[],
+            previous_mounts: None,
+            previous_image_volumes: &[],
+        };
         !start.data_left_behind(&new).is_empty()
     };
     let pinning = pinning_volumes(known, old).into_iter().map(|(data, _)| data);
