@@ -86,6 +86,13 @@ fn disk_to_store(stored: Option<DiskSpace>, now: Option<DiskSpace>) -> Option<Di
     if is_close { stored } else { now }
 }
 
+/// Returns the name of a network that binds published ports to one address, with that address.
+fn host_binding(network: &smr_engine::Network) -> Option<(String, std::net::Ipv4Addr)> {
+    let address: std::net::Ipv4Addr =
+        network.options.get(smr_model::spec::HOST_BINDING_OPTION)?.parse().ok()?;
+    (!address.is_unspecified()).then(|| (network.name.clone(), address))
+}
+
 /// The engine's availability, changes of its networks, and the networks that are usable without an
 /// overlay.
 type Subscriptions =
@@ -118,6 +125,7 @@ pub(crate) async fn run(
     let mut start_reported = false;
     let mut disk = None;
     let mut external_networks = BTreeSet::new();
+    let mut host_bindings = std::collections::BTreeMap::new();
 
     // Until its first check the engine would count as unreachable, and `docker run` be refused for that.
     let first_check = status.wait_for(|status| *status != EngineStatus::Unknown);
@@ -139,10 +147,11 @@ pub(crate) async fn run(
         }
         network_changes.mark_unchanged();
         if now == EngineStatus::Ready
-            && let Ok(networks) = engine.external_networks().await
+            && let Ok(mut networks) = engine.external_networks().await
         {
-            let names = networks.into_iter().map(|network| network.name);
-            external_networks = names.take(MAX_EXTERNAL_NETWORKS).collect();
+            networks.truncate(MAX_EXTERNAL_NETWORKS);
+            host_bindings = networks.iter().filter_map(host_binding).collect();
+            external_networks = networks.into_iter().map(|network| network.name).collect();
         }
         let info = engine_info.borrow().clone();
         disk = disk_to_store(disk, *disk_space.borrow_and_update());
@@ -176,6 +185,7 @@ pub(crate) async fn run(
             encrypts_variables: true,
             lists_volumes: true,
             external_networks: external_networks.clone(),
+            host_bindings: host_bindings.clone(),
             usable_networks: usable_networks.borrow_and_update().clone(),
             definitions: smr_model::DEFINITIONS_VERSION,
             pack_keys: pack_keys.clone(),

@@ -201,6 +201,7 @@ fn placeholder_status(member: &Member) -> NodeStatus {
         started_at: member.joined,
         restricts_workers: false,
         manager_keys: Vec::new(),
+        host_bindings: std::collections::BTreeMap::new(),
         rolls_restarts: false,
         encrypts_variables: false,
         lists_volumes: false,

@@ -14,7 +14,8 @@ impl Control {
         wanted: &mut Definition,
         stored: Option<&Definition>,
     ) -> Result<(), Error> {
-        let runs = service_of(&wanted.key()).is_some();
+        let key = wanted.key();
+        let runs = service_of(&key).is_some();
         let first = smr_model::ReplicaKey::new(&wanted.meta.group, &wanted.meta.name, 1);
         let Spec::Containers(spec, _) = &mut wanted.spec else { return Ok(()) };
         let stored = stored.and_then(|it| match &it.spec {
@@ -23,6 +24,7 @@ impl Control {
         });
         // An existing worker may rely on being restarted after exit code 0.
         spec.complete_on_success &= stored.is_none_or(|it| it.complete_on_success);
+        self.check_host_bindings(&key, spec)?;
         self.resolve_port_modes(&wanted.meta.group, spec, stored)?;
         self.resolve_network_case(spec, stored)?;
         if let Some(stored) = stored {

@@ -591,6 +591,9 @@ pub struct NodeStatus {
     /// Networks of its engine that another program created. Replicas that use one prefer the nodes that have it.
     #[serde(default, skip_serializing_if = "std::collections::BTreeSet::is_empty")]
     pub external_networks: std::collections::BTreeSet<String>,
+    /// Those of these networks that bind published ports to one address, with that address.
+    #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub host_bindings: std::collections::BTreeMap<String, std::net::Ipv4Addr>,
     /// Set while the node has no working overlay: the networks that its containers can still use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usable_networks: Option<std::collections::BTreeSet<String>>,

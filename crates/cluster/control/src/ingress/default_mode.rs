@@ -3,8 +3,9 @@
 //! A new object is published on every node. Changing the mode recreates containers and opens the
 //! port on more machines, so an existing object keeps its mode until its file sets one explicitly.
 
+use smr_keyspace::NODES;
 use smr_model::{
-    Feature, HTTP_PORTS, MAX_INGRESS_PORTS, PortBinding, Protocol, published_ports,
+    Feature, HTTP_PORTS, MAX_INGRESS_PORTS, ObjectKey, PortBinding, Protocol, published_ports,
     spec::{ContainersSpec, Port, PortMode},
 };
 
@@ -34,6 +35,38 @@ impl Control {
             let nodes =
                 if self.is_from_compose_host(group)? { None } else { self.forwarding_nodes()? };
             resolve(spec, stored, nodes.as_deref());
+        }
+        Ok(())
+    }
+
+    /// Refuses an `auto` port without an address beside an external network that would give it one.
+    /// The cluster would publish that port on every address.
+    pub(crate) fn check_host_bindings(
+        &self,
+        key: &ObjectKey,
+        spec: &ContainersSpec,
+    ) -> Result<(), Error> {
+        let is_open =
+            |port: &Port| is_auto(port) && !port.host.is_empty() && !port.host.contains(':');
+        let mut external = spec.networks.iter().filter(|it| it.group.is_empty()).peekable();
+        let Some(index) = spec.ports.iter().position(is_open).filter(|_| external.peek().is_some())
+        else {
+            return Ok(());
+        };
+
+        let nodes = self.rows(&NODES)?;
+        for network in external {
+            for node in nodes.values() {
+                let Some(address) = node.host_bindings.get(&network.name) else { continue };
+                let message = format!(
+                    "the network `{}` on {} binds ports to {address}, but this one would answer on every address",
+                    network.name, node.name
+                );
+                let hint = format!(
+                    "put `{address}:` before the port, or give it `mode: ingress` to open it"
+                );
+                return Err(Error::invalid(key, format!("spec.ports[{index}]"), message, hint));
+            }
         }
         Ok(())
     }

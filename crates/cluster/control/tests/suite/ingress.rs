@@ -225,6 +225,22 @@ async fn a_new_object_gets_ingress_ports_where_they_are_possible_and_useful() {
 }
 
 #[tokio::test]
+async fn a_port_that_an_external_network_would_keep_private_needs_an_address() {
+    let it = forwarding_node().await;
+    let host_bindings = [("private".to_owned(), [127, 0, 0, 1].into())].into();
+    it.put_node(&smr_model::NodeStatus { host_bindings, ..node_status(1) }).await.unwrap();
+    let plan = async |host: &str| {
+        let port = format!("{{host: '{host}', container: 80, mode: auto}}");
+        let text = object("web", &format!("ports: [{port}], networks: [{{name: private}}]"));
+        it.plan(&text, "1.yaml", &kim()).await.map(drop).map_err(smr_wire::ApiError::from)
+    };
+
+    let refusal = format!("{:?}", plan("8080").await.unwrap_err());
+    assert!(refusal.contains("put `127.0.0.1:` before the port"), "{refusal}");
+    plan("127.0.0.1:8080").await.unwrap();
+}
+
+#[tokio::test]
 async fn another_project_takes_a_served_port_only_if_its_file_says_so() {
     let it = forwarding_node().await;
     assert_eq!(modes(&it, "shop", "8080>80", "").await, "ingress");

@@ -188,6 +188,7 @@ pub(crate) async fn tell_engine(control: &Control, id: u64, engine_ready: bool) 
     let status = NodeStatus {
         restricts_workers: false,
         manager_keys: Vec::new(),
+        host_bindings: std::collections::BTreeMap::new(),
         id,
         name: format!("node-{id}"),
         addresses: Vec::new(),

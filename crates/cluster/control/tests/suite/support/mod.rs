@@ -70,6 +70,7 @@ pub(crate) fn node_status(id: u64) -> NodeStatus {
     NodeStatus {
         restricts_workers: false,
         manager_keys: Vec::new(),
+        host_bindings: std::collections::BTreeMap::new(),
         id,
         name: format!("node-{id}"),
         addresses: vec!["127.0.0.1:1443".to_owned()],
