@@ -279,6 +279,7 @@ declare namespace Api {
   }
   interface DeleteResponse {
     deleted: Array<ObjectKey>;
+    kept?: Array<ObjectKey>;
     missing?: Array<ObjectKey>;
     revision: number;
     warnings?: Array<Warning>;
@@ -417,6 +418,7 @@ declare namespace Api {
   }
   interface GuardCheck {
     openPaths?: Array<string>;
+    refusedPaths?: Record<string, string>;
   }
   type Health = "ready" | "down";
   interface Health2 {
@@ -799,6 +801,7 @@ declare namespace Api {
     externalNetworks?: Array<string>;
     health?: NodeHealth | null;
     held?: any | null;
+    hostBindings?: Record<string, string>;
     id: number;
     inventory?: Inventory | null;
     kept?: CertificateInfo | null;
@@ -808,6 +811,7 @@ declare namespace Api {
     leader?: boolean;
     listsVolumes?: boolean;
     machine?: MachineAccess | null;
+    managerKeys?: Array<string>;
     member?: Member | null;
     memory?: number;
     name: string;
@@ -864,6 +868,7 @@ declare namespace Api {
     engineReady: boolean;
     externalNetworks?: Array<string>;
     health?: NodeHealth | null;
+    hostBindings?: Record<string, string>;
     id: number;
     inventory?: Inventory | null;
     kernel?: string;
@@ -872,6 +877,7 @@ declare namespace Api {
     leader?: boolean;
     listsVolumes?: boolean;
     machine?: MachineAccess | null;
+    managerKeys?: Array<string>;
     member?: Member | null;
     memory?: number;
     name: string;
@@ -1262,6 +1268,7 @@ declare namespace Api {
     alerts?: boolean | null;
     allow?: Array<string>;
     auth?: ObjectNameRef | null;
+    caCertificate?: string;
     certificate?: ObjectNameRef | null;
     compress?: boolean;
     forwardAuth?: ForwardAuth | null;
@@ -1277,6 +1284,7 @@ declare namespace Api {
     target?: string;
     timeout?: Duration | null;
     tls?: RouteTls | null;
+    verify?: boolean | null;
   }
   interface RouteCertificate {
     notAfter?: string | null;
@@ -1543,6 +1551,7 @@ declare namespace Api {
     mountPoint: string;
     node: string;
     nodeId: number;
+    pins?: boolean;
     problem?: Reason | null;
     replica: string;
     since: string;
