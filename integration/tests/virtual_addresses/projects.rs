@@ -31,16 +31,16 @@ mod from_170e024 {
     fn a_project_works_by_names_while_a_member_is_older() {
         let Some(rig) = Rig::require(2) else { return };
         let mut cluster = Cluster::prepare(&rig, "").unwrap();
-        cluster[2].install_private_binary(&released_binary("170e024").unwrap()).unwrap();
+        cluster[1].install_private_binary(&released_binary("170e024").unwrap()).unwrap();
         cluster.bootstrap().unwrap();
         cluster.node(2).restart().unwrap();
         cluster.wait_ready().unwrap();
         let project = "name: shop\nservices:\n  app:\n    image: busybox:latest\n    \
             command: [httpd, -f, -p, '8000', -h, /etc]\n    stop_signal: SIGKILL\n    deploy: {mode: global}\n";
-        let file = cluster[1].file("compose.yaml", project).unwrap();
-        let applied = cluster[1].smrctl(&["apply", &file, "--wait"]).unwrap();
+        let file = cluster[2].file("compose.yaml", project).unwrap();
+        let applied = cluster[2].smrctl(&["apply", &file, "--wait"]).unwrap();
         assert_eq!(applied.code, 0, "{applied:?}");
-        assert!(applied.stderr.contains("no virtual IP because node `n2`"), "{applied:?}");
+        assert!(applied.stderr.contains("no virtual IP because node `n1`"), "{applied:?}");
         let running = cluster.wait_running("both replicas", "shop-app-", LIMIT, |it| it.len() == 2);
         for (container, host) in running.unwrap() {
             wait(&format!("an answer in {container}"), LIMIT, || {

@@ -23,6 +23,7 @@ const REVIEWED: &[(&str, &str, &str)] = &[
     ("docker/disk.rs", "/var/lib/containerd", "measured inside `Host::enter`"),
     ("docker/cluster_socket.rs", "/", "compared with the mounts of a replica"),
     ("docker/file_volume.rs", "/", "paths in a replica"),
+    ("network/own_names.rs", "/etc/resolv.conf", "a replica's file"),
     ("docker/seed_owner.rs", "/etc/passwd", "a replica's file"),
     ("docker/node_container.rs", "/dev/net/tun", "passed to the engine"),
     ("engine/src/memory.rs", "/var/lib/memory", "never opened"),

@@ -351,13 +351,17 @@ async fn tokens_have_limits() {
 async fn a_binary_joins_unless_it_lacks_a_feature_in_use() {
     use smr_model::Feature;
     for (field, feature) in [
-        ("capDrop: [ALL]", Feature::NewFields),
-        ("endpoint: vip", Feature::ServiceAddresses),
-        ("keepContainer: true", Feature::DockerApi),
+        ("schedule: '0 3 * * *'", Feature::Schedules),
+        ("preStop: [{command: [sync]}]", Feature::SafeDefaults),
     ] {
         let it = founded().await;
         it.apply(&crate::support::containers("g", "plain"), "f", false, &kim()).await.unwrap();
-        join(&it, &machine(Some("oldest"), "192.0.2.2"), &admin()).await.unwrap();
+        // An earlier binary would give workers the whole state.
+        let mut oldest = machine(Some("oldest"), "192.0.2.2");
+        oldest.request.feature_level = Feature::RestrictedWorkers.level() - 1;
+        assert!(join(&it, &oldest, &admin()).await.is_err());
+        oldest.request.feature_level += 1;
+        join(&it, &oldest, &admin()).await.unwrap();
 
         let text = format!(
             "kind: containers\nmeta: {{group: g, name: web}}\nspec: {{image: x, tag: '1', {field}}}\n"

@@ -17,9 +17,7 @@ async fn join_as(
     address: &str,
 ) -> Result<JoinResponse, smr_control::Error> {
     let made = token(control, TokenCreate { role, ..TokenCreate::default() }).await;
-    let mut machine = machine(None, address);
-    machine.request.feature_level = smr_model::DEFINITIONS_VERSION;
-    join(control, &machine, &joiner(&made)).await
+    join(control, &machine(None, address), &joiner(&made)).await
 }
 
 fn obstacles(control: &Control) -> Vec<Option<Obstacle>> {

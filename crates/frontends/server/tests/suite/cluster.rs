@@ -28,6 +28,7 @@ fn machine(name: &str) -> Machine {
     let dir = tempfile::tempdir().unwrap();
     let key = NodeKey::load_or_create(&dir.path().join("node.key")).unwrap();
     let request = JoinRequest {
+        feature_level: smr_model::DEFINITIONS_VERSION,
         name: Some(name.to_owned()),
         request: key.request(&Subject::node(name, &[], &[]).unwrap()).unwrap(),
         peer: "192.0.2.2:9212".to_owned(),

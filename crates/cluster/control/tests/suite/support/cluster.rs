@@ -64,6 +64,7 @@ pub(crate) fn machine(name: Option<&str>, address: &str) -> Machine {
     let key = NodeKey::load_or_create(&dir.path().join("node.key")).unwrap();
     let subject = Subject::node(name.unwrap_or("new"), &[], &[]).unwrap();
     let request = JoinRequest {
+        feature_level: smr_model::DEFINITIONS_VERSION,
         name: name.map(str::to_owned),
         request: key.request(&subject).unwrap(),
         peer: format!("{address}:9212"),
