@@ -16,6 +16,7 @@ serve)
   mkdir -p /www
   /app answer >/www/answer
   [ "$BEHAVIOUR" != loopback ] || address=127.0.0.1:
+  httpd -p "${address:-}81" -h /www
   httpd -p "${address:-}80" -h /www
   mv /www/answer /www/index.html
   sleep 86400 &

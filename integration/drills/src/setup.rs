@@ -17,7 +17,7 @@ pub(crate) enum Setup {
     NoReplicas,
     /// No `restart`.
     NoRestart,
-    /// No `port` in routes.
+    /// No `port` in routes, except in Compose files that also publish one.
     NoPort,
     /// The second host is 300 ms away and loses 1 % of its packets. With workers, the third is behind NAT.
     Distant,

@@ -102,15 +102,17 @@ fn service(project: &Project, service: &Service) -> Value {
         // Virtual addresses and published ports would need a kernel with IPVS.
         shown["deploy"]["endpoint_mode"] = "dnsrr".into();
     } else if application.is_served {
-        let route = project.route(service);
+        let mut route = project.route(service);
+        // Replicas of `docker compose` cannot share a port.
+        if way.has_rollouts() {
+            // These files cannot guard a port, so it must not lead to the port of the route.
+            shown["ports"] = json!([format!("{}:81", project.port)]);
+            route["port"] = 80.into();
+        }
         match way {
             Way::Stack => shown["deploy"]["labels"][ROUTES_LABEL] = route.to_string().into(),
             Way::ComposeUp => shown["labels"][ROUTES_LABEL] = route.to_string().into(),
             _ => shown["x-routes"] = json!([route]),
-        }
-        // Replicas of `docker compose` cannot share a port.
-        if way.has_rollouts() {
-            shown["ports"] = json!([format!("{}:80", project.port)]);
         }
     }
     if let Some(other) = project.dependency(service) {

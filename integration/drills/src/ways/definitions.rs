@@ -95,8 +95,10 @@ fn spec(project: &Project, service: &Service) -> Value {
         }
     }
     if application.is_served {
+        // A port beside a route with a password needs a guard of its own.
+        let (host, allow) = (project.port.to_string(), ["10.0.0.0/8"]);
         spec["ports"] =
-            json!([{"container": "80", "host": project.port.to_string(), "mode": "ingress"}]);
+            json!([{"container": "80", "host": host, "mode": "ingress", "allow": allow}]);
         spec["routes"] = json!([project.route(service)]);
     }
     if let Some(other) = project.dependency(service) {
