@@ -83,6 +83,10 @@ fn compare(node: &ReleasedDataNode) {
     let known: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     let mut stored: Answers = serde_json::from_value(known["stored"].clone()).unwrap();
     stored.retain(|question, _| question != MORTAL || !node.is_late());
+    // The upgrade restricts workers.
+    for workers in stored.values_mut().filter_map(|answer| answer.get_mut("workers")) {
+        *workers = "restricted".into();
+    }
     let present: Shapes = serde_json::from_value(known["present"].clone()).unwrap();
     let reported = wait("what the released program said", opened::LIMIT, || {
         let (now_stored, now_present) = ask(node);

@@ -182,7 +182,10 @@ fn no_request_passes_a_guard_and_the_auth_server_sees_what_the_manual_says() -> 
             .args(arguments)
             .output()
             .unwrap();
-        (auth.try_iter().last(), backend.try_iter().last())
+        // The proxy also asks by itself, as a stranger.
+        let is_for_visitor =
+            |it: &Head| it.get("user-agent").is_some_and(|it| it[0].starts_with("curl"));
+        (auth.try_iter().filter(is_for_visitor).last(), backend.try_iter().last())
     };
     for port in [80, 8000] {
         wait_for_text("shop.test", || {

@@ -13,6 +13,9 @@ use super::{
     opened::{Fixtures, ReleasedDataNode, root},
 };
 
+/// The ends of facts that were withdrawn on purpose. Each has its step in the upgrade notes.
+const WITHDRAWN: [&str; 2] = [" --workers trusted", "cluster.workers = \"trusted\""];
+
 /// Compares the pages in `docs`, which other tests keep current, with those of the release.
 pub(crate) fn references(fixtures: Fixtures) {
     let page = |name: &str| fs::read_to_string(root().join("docs").join(name)).unwrap();
@@ -62,7 +65,8 @@ fn broken(path: &Path, now: &Facts) -> Vec<String> {
         before.contains(&route.join(" "))
     };
     let is_needed = |fact: &&String| fact.starts_with(NEEDED);
-    let gone = before.difference(now).filter(|fact| !is_needed(fact));
+    let is_withdrawn = |fact: &&String| WITHDRAWN.iter().any(|end| fact.ends_with(end));
+    let gone = before.difference(now).filter(|fact| !is_needed(fact) && !is_withdrawn(fact));
     let more: BTreeSet<&String> = now.difference(&before).filter(is_needed).collect();
     let gone = gone.map(|fact| format!("  gone: {fact}"));
     let more =

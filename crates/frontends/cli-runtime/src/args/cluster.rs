@@ -208,7 +208,7 @@ pub struct TokenRmArgs {
     pub id: String,
 }
 
-/// Accepts the only value of `--workers` and of the setting `workers`.
+/// Accepts the only value of the setting `workers`.
 ///
 /// # Errors
 /// The way out, for any other value.

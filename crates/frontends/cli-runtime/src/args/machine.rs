@@ -98,7 +98,7 @@ pub struct MachineSetupArgs {
     #[arg(long = "label", value_name = "KEY=VALUE")]
     pub labels: Vec<String>,
     /// Has no effect, because workers are always restricted
-    #[arg(long, hide = true, value_name = "TRUST", value_parser = super::parse_workers)]
+    #[arg(long, value_name = "TRUST", value_parser = ["restricted"], hide_possible_values = true)]
     pub workers: Option<String>,
     /// Linux binary, release archive or release directory; needed if neither this binary nor a node
     /// suits the host

@@ -66,7 +66,7 @@ pub struct PrepareArgs {
     #[arg(long, value_name = "ROLE", requires = "token_file")]
     pub role: Option<RoleArg>,
     /// Has no effect, because workers are always restricted
-    #[arg(long, hide = true, value_name = "TRUST", value_parser = super::parse_workers)]
+    #[arg(long, value_name = "TRUST", value_parser = ["restricted"], hide_possible_values = true)]
     pub workers: Option<String>,
     /// Name of the node; the host name by default
     #[arg(long, value_name = "NAME", requires = "starts")]
@@ -212,7 +212,7 @@ pub struct ManagerStartArgs {
     #[arg(long, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// Has no effect, because workers are always restricted
-    #[arg(long, hide = true, value_name = "TRUST", value_parser = super::parse_workers)]
+    #[arg(long, value_name = "TRUST", value_parser = ["restricted"], hide_possible_values = true)]
     pub workers: Option<String>,
     /// Additional flags as a single string, for old scripts
     #[arg(

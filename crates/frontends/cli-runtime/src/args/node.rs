@@ -72,7 +72,7 @@ pub struct OverrideArgs {
     #[arg(long, value_enum, value_name = "ROLE")]
     pub role: Option<RoleArg>,
     /// Has no effect, because workers are always restricted
-    #[arg(long, hide = true, value_name = "TRUST", value_parser = super::parse_workers)]
+    #[arg(long, value_name = "TRUST", value_parser = ["restricted"], hide_possible_values = true)]
     pub workers: Option<String>,
     /// Address to listen on for other nodes; may be repeated
     #[arg(long, value_name = "IP:PORT")]
