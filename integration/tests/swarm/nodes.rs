@@ -145,6 +145,7 @@ fn a_swarm_survives_failed_joins_crashes_and_a_new_ca() {
     assert_refused(&third, &unreachable, "the node is as it was before");
     assert_eq!((cluster_id(&third), state(&third).as_str()), (alone, "inactive/false/0"));
     third.ok(&["ps"]).unwrap();
+    ok(&first, "node demote n3");
     ok(&first, "node rm --force n3");
 
     for node in [&second, &third] {

@@ -188,6 +188,9 @@ mod from_5864003 {
             cluster.wait_ready_of(&[1], &[1, 2, 3])
         })?;
         assert_eq!(replicas(), before);
+        let client = cluster[1].dir().join("bin/smrctl");
+        fs::remove_file(&client)?;
+        std::os::unix::fs::symlink(smr_binary()?, client)?;
         assert!(laptop("get secret/vault/db --reveal")?.contains("secret-of-db"));
         operate(&cluster[1], "backup", "db/web", &[])?;
         assert!(rig[1].docker().call("GET", "/images/json", None)?.to_string().contains("own:"));
