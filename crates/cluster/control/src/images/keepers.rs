@@ -80,16 +80,15 @@ impl Control {
         // These are about to be restricted, and no node takes an image from them afterwards.
         let workers = self.members()?.into_iter().filter(Member::is_trusted_worker);
         let workers: BTreeSet<u64> = workers.map(|it| it.id).collect();
-        let is_wanted: fn(&GenerationInputs) -> bool = if workers.is_empty() {
-            |it| !it.images.is_empty()
-        } else {
-            |it| !it.images.is_empty() || !it.recorded.is_empty()
-        };
+        let is_wanted: fn(&GenerationInputs) -> bool =
+            if workers.is_empty() { |it| !it.images.is_empty() } else { |_| true };
         for current in self.services_in(None, is_wanted)? {
             let key = current.key();
             let completed =
                 current.lineage.last_completed.and_then(|it| self.generation(&key, it).ok()?);
-            for object in completed.iter().chain([&current]) {
+            // Agents record images in the history only.
+            let recorded = self.generation(&key, current.generation).ok().flatten();
+            for object in completed.iter().chain(&recorded).chain([&current]) {
                 for image in shipped(object, &pushed).into_iter().chain(found_on(object, &workers))
                 {
                     images.entry((key.group.clone(), image)).or_insert_with(|| key.clone());
