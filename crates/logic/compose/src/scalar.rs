@@ -230,7 +230,7 @@ impl Read for Mode {
 }
 
 /// Returns whether a decimal number is likely meant as one, as `docker compose config` writes `256`
-/// for 0400: nobody may do more than the owner, and whoever has any access can read.
+/// for 0400: the owner has the most rights, and every class with any right can read.
 fn is_usual_mode(mode: u32) -> bool {
     let [owner, group, others] = [mode >> 6, mode >> 3 & 7, mode & 7];
     let is_ordered = group & !owner == 0 && others & !group == 0;

@@ -3,7 +3,7 @@
 //! The engine answers a container's query before the node does, and knows the names on an external
 //! network. Any container there can thus take the name `db` from the project. The engine does not
 //! know `db.GROUP.NETWORK.svc.private`, so programs must try that first, which `ndots:1` achieves.
-//! But an engine that is told of `ndots` stops forwarding bare names, on which nginx's `resolver`
+//! But with the DNS option `ndots`, the engine forwards no bare names, on which nginx's `resolver`
 //! relies. So the container gets a `resolv.conf` of its own.
 
 use smr_model::{ContainerFile, EngineSpec, ReplicaKey};
