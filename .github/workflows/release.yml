@@ -25,7 +25,9 @@ jobs:
     runs-on: macos-latest
     steps:
       - uses: actions/checkout@v4
-      - run: SMR_BUILD_COMMIT=$(git rev-parse --short=7 HEAD) cargo build --release --locked --package smrctl
+      - run: |
+          . .ci/toolchain.sh
+          SMR_BUILD_COMMIT=$(git rev-parse --short=7 HEAD) cargo build --release --locked --package smrctl
       - run: target/release/smrctl --version
       - uses: actions/upload-artifact@v4
         with: {name: mac, path: target/release/smrctl}
@@ -38,8 +40,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with: {name: mac, path: /tmp/mac}
-      - run: git config --global --add safe.directory "$PWD" && rustup target add aarch64-unknown-linux-gnu
-      - run: cargo xtask dist --url "$SMR_RELEASE_URL" --mac-client /tmp/mac/smrctl --out /tmp/dist
+      - run: |
+          git config --global --add safe.directory "$PWD"
+          . .ci/toolchain.sh
+          rustup target add aarch64-unknown-linux-gnu
+          cargo xtask dist --url "$SMR_RELEASE_URL" --mac-client /tmp/mac/smrctl --out /tmp/dist
       - name: The tag names the version
         run: test -e "/tmp/dist/smr-${GITHUB_REF_NAME#v}-linux-amd64.tar.gz"
       - uses: actions/upload-artifact@v4

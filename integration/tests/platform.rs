@@ -8,6 +8,7 @@ mod nix_appliance;
 mod packages;
 mod vm_arm;
 mod vm_boot;
+mod vm_ci;
 mod vm_cluster;
 mod vm_install;
 mod vm_package;
