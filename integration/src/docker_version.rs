@@ -33,16 +33,16 @@ pub enum DockerVersion {
     V20,
     /// 26.1, from Debian 13.
     V26,
-    /// 28.5, from Debian 14.
-    V28,
+    /// 28.5 from Debian 14, with the classic image store.
+    V28Classic,
     /// 28.5 with two defaults of version 29, which Debian does not ship: the containerd image store
     /// and a minimum API version of 1.44.
-    V28Containerd,
+    V28,
 }
 
 impl DockerVersion {
     /// All versions.
-    pub const ALL: [Self; 4] = [Self::V20, Self::V26, Self::V28, Self::V28Containerd];
+    pub const ALL: [Self; 4] = [Self::V20, Self::V26, Self::V28Classic, Self::V28];
 
     /// Parses a version name as used in `SMR_ENGINE`.
     pub fn named(name: &str) -> Result<Self> {
@@ -53,7 +53,7 @@ impl DockerVersion {
         })
     }
 
-    /// Returns the version for hosts that ask for none: `SMR_ENGINE`, or 28, which most users have.
+    /// Returns the version for hosts that ask for none: `SMR_ENGINE`, or what a new server gets.
     pub fn selected() -> Result<Self> {
         match env::var(VARIABLE).as_deref() {
             Ok("") | Err(_) => Ok(Self::V28),
@@ -66,7 +66,7 @@ impl DockerVersion {
         match self {
             Self::V20 => "bookworm",
             Self::V26 => "trixie",
-            Self::V28 | Self::V28Containerd => "forky",
+            Self::V28Classic | Self::V28 => "forky",
         }
     }
 
@@ -96,8 +96,8 @@ impl DockerVersion {
         match self {
             Self::V20 => ("20", ""),
             Self::V26 => ("26", ""),
+            Self::V28Classic => ("28", "-classic"),
             Self::V28 => ("28", ""),
-            Self::V28Containerd => ("28", "-containerd"),
         }
     }
 }
@@ -130,7 +130,7 @@ impl DockerPrograms {
     /// must end with the arguments of `dockerd`.
     pub fn configure_engine(&self, command: &mut Command) {
         self.put_on_path(command);
-        if self.version == DockerVersion::V28Containerd {
+        if self.version == DockerVersion::V28 {
             command.args(["--feature", "containerd-snapshotter=true"]);
             command.env("DOCKER_MIN_API_VERSION", "1.44");
         }
@@ -162,6 +162,6 @@ mod tests {
             assert_eq!(DockerVersion::named(&version.to_string()).unwrap(), version);
         }
         let refused = DockerVersion::named("29").unwrap_err().to_string();
-        assert!(refused.contains("`28-containerd`"), "{refused}");
+        assert!(refused.contains("`28-classic`"), "{refused}");
     }
 }

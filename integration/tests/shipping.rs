@@ -7,7 +7,7 @@ use std::{thread, time::Duration};
 use anyhow::Result;
 use smr_integration::{
     Cluster, Developer,
-    DockerVersion::{self, V28, V28Containerd},
+    DockerVersion::{self, V28, V28Classic},
     Rig, smr_binary, wait,
 };
 
@@ -65,7 +65,7 @@ fn fails(developer: &Developer, script: &str, expected: &str) -> Result<()> {
 
 #[test]
 fn a_step_runs_once_per_release_and_never_in_a_rollback() -> Result<()> {
-    let Some(rig) = Rig::require_on(&[V28Containerd, V28]) else { return Ok(()) };
+    let Some(rig) = Rig::require_on(&[V28, V28Classic]) else { return Ok(()) };
     let (_cluster, developer) = &set_up(&rig, 1)?;
     let state = || anyhow::Ok(format!("{} after {}", page(&rig, 1)?, migrations(developer)?));
     ship(developer, 1)?;
@@ -208,12 +208,12 @@ fn releases_outlive_their_node(engines: &[DockerVersion; 5]) -> Result<()> {
 
 #[test]
 fn builds_of_the_containerd_store_outlive_their_node() -> Result<()> {
-    releases_outlive_their_node(&[V28Containerd, V28, V28Containerd, V28, V28Containerd])
+    releases_outlive_their_node(&[V28, V28Classic, V28, V28Classic, V28])
 }
 
 #[test]
 fn builds_of_the_classic_store_outlive_their_node() -> Result<()> {
-    releases_outlive_their_node(&[V28, V28Containerd, V28, V28Containerd, V28])
+    releases_outlive_their_node(&[V28Classic, V28, V28Classic, V28, V28Classic])
 }
 
 #[test]

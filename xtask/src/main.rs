@@ -47,7 +47,7 @@ Developer commands; run as `cargo xtask COMMAND`.
 
   up [--images shop] [--engine VERSION]
                        start a node on this machine with examples/hello; again: changes nothing; the engine that
-                       it starts where none answers is of this version (20, 26, 28, 28-containerd)
+                       it starts where none answers is of this version (20, 26, 28-classic, 28)
   down [--purge]       stop it; --purge removes its data and the examples' containers too
   test                 lints, crate tests, the simulator and the main flows on real Docker hosts; without root or
                        an engine, it lists what it left out

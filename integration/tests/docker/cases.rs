@@ -39,7 +39,7 @@ const API_VERSION: &str = "1.44";
 const ENGINES: [(DockerVersion, &str); 3] = [
     (DockerVersion::V20, "1.41"),
     (DockerVersion::V26, API_VERSION),
-    (DockerVersion::V28, API_VERSION),
+    (DockerVersion::V28Classic, API_VERSION),
 ];
 
 /// The user and password of the registry on `localhost:5000`.
@@ -240,7 +240,7 @@ fn check_page(suite: Suite) -> Result<()> {
 #[test]
 fn recorded_cases_give_the_same_results_on_a_cluster() -> Result<()> {
     // The engines are fixed, because the list of differences has to be exact.
-    let Some(rig) = Rig::require_on(&[DockerVersion::V26, DockerVersion::V28]) else {
+    let Some(rig) = Rig::require_on(&[DockerVersion::V26, DockerVersion::V28Classic]) else {
         return Ok(());
     };
 

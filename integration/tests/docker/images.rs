@@ -9,7 +9,7 @@ use smr_integration::{
 
 /// The two image stores give one image different ids, and the oldest engine has the oldest formats.
 const ENGINES: [DockerVersion; 3] =
-    [DockerVersion::V28, DockerVersion::V28Containerd, DockerVersion::V20];
+    [DockerVersion::V28Classic, DockerVersion::V28, DockerVersion::V20];
 
 fn docker(node: &Client, line: &str) -> String {
     node.docker_ok(&line.split(' ').collect::<Vec<_>>()).unwrap()

@@ -16,7 +16,7 @@ fn docker(node: &Client, line: &str) -> (bool, String) {
 
 #[test]
 fn newer_options_are_honoured_or_reported_whatever_the_engine() {
-    let engines = [DockerVersion::V20, DockerVersion::V28Containerd];
+    let engines = [DockerVersion::V20, DockerVersion::V28];
     let Some(rig) = Rig::require_on(&engines) else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     let (old, new, context) = (&cluster[1], &cluster[2], rig.dir().join("context"));

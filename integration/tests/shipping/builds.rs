@@ -6,7 +6,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use smr_integration::{
     Developer,
-    DockerVersion::{V28, V28Containerd},
+    DockerVersion::{V28, V28Classic},
     Rig,
     compose::Version,
     wait,
@@ -123,7 +123,7 @@ fn read(developer: &Developer, service: &str, path: &str) -> Result<String> {
 
 #[test]
 fn an_image_starts_from_the_new_build_of_another_and_only_changes_are_released() -> Result<()> {
-    let Some(rig) = Rig::require_on(&[V28, V28Containerd]) else { return Ok(()) };
+    let Some(rig) = Rig::require_on(&[V28Classic, V28]) else { return Ok(()) };
     let (_cluster, developer) = &set_up(&rig, 1)?;
     developer.write("compose.yaml", SEVERAL_IMAGES)?;
     let worker = "FROM shop-web\nARG TEXT\nRUN --mount=type=secret,id=token echo $TEXT $(cat /run/secrets/token) >/text";
