@@ -2,9 +2,9 @@
 
 use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
-use smr_integration::{BackupServer, Lab, Node};
+use smr_integration::{BackupServer, Lab, Node, wait};
 
-use super::{files, operate, sh, start, wait_output};
+use super::{LIMIT, files, operate, sh, start, wait_output};
 
 fn job(node: &Node, name: &str) -> Result<Value> {
     let list: Value = serde_json::from_str(&node.ok(&["job", "ls", "-o", "json"])?)?;
@@ -86,5 +86,45 @@ fn only_a_due_time_starts_a_job() -> Result<()> {
     is_due_at(&node, ":00:00Z")?;
     assert_eq!(job(&node, "job9")?["lastNumber"], 1);
     assert_eq!(node.ok(&["job", "ls", "-o", "name"])?.lines().count(), 17);
+    Ok(())
+}
+
+#[test]
+fn a_dump_claims_no_volume_while_the_image_has_two_with_files() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let (node, _server) = start(&lab)?;
+    let base = lab.docker().run("base", "busybox:latest", &["true"])?;
+    lab.docker().call("POST", &format!("/containers/{base}/wait"), None)?;
+    let volumes = json!({"Volumes": {"/db": {}, "/uploads": {}}});
+    lab.docker().call("POST", &format!("/commit?container={base}&repo=two"), Some(&volumes))?;
+
+    let service = |exclude: &str| {
+        format!(
+            "kind: containers\nmeta: {{group: shop, name: db}}\nspec:\n  image: two\n  args: [sleep, '3600']\n  \
+             stopSignal: SIGKILL\n  backup: {{to: ops/offsite, mode: dump, dump: cat /db/row, load: cat, exclude: [{exclude}]}}\n"
+        )
+    };
+    let claimed = || -> Result<Vec<String>> {
+        let list: Value = serde_json::from_str(&node.ok(&["volume", "ls", "-o", "json"])?)?;
+        let all = list["items"].as_array().context("no items")?.iter();
+        let saved = all.filter(|it| it["backup"]["last"].is_string());
+        Ok(saved.filter_map(|it| it["mountPoint"].as_str()).map(str::to_owned).collect())
+    };
+
+    node.apply(&service(""))?;
+    sh(&node, "shop/shop-db-1", "echo row >/db/row")?;
+    operate(&node, "backup", "shop/db", &[])?;
+    assert_eq!(claimed()?, ["/db"]);
+
+    sh(&node, "shop/shop-db-1", "echo photo >/uploads/photo")?;
+    operate(&node, "backup", "shop/db", &[])?;
+    assert_eq!(claimed()?, [""; 0]);
+    wait("the problem", LIMIT, || {
+        let status = node.smrctl(&["status"]).map_err(|it| it.to_string())?.stdout;
+        if status.contains("has data in `/db` and `/uploads`") { Ok(()) } else { Err(status) }
+    })?;
+
+    node.apply(&service("/uploads"))?;
+    assert_eq!(claimed()?, ["/db"]);
     Ok(())
 }

@@ -4,11 +4,14 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use smr_keyspace::OBJECTS;
-use smr_model::{Hazard, Kind, ObjectKey, hazards, login_hazards, new_hazard};
+use smr_model::{
+    Definition, Hazard, Kind, ObjectKey, ReplicaKey, Spec, dump_hazard, hazards, login_hazards,
+    new_hazard,
+};
 
 use crate::{Control, DecryptedObject, Error, ingress::Replacement};
 
-/// A hazard of an object that an earlier version stored.
+/// A hazard of a stored object: an earlier version accepted it, or it shows only on a node.
 #[derive(Debug, Clone)]
 pub struct StoredHazard {
     /// The object.
@@ -71,11 +74,21 @@ impl Control {
         for kind in Hazard::KINDS {
             found.extend(self.readable_objects(kind)?.iter().filter_map(|object| {
                 let of_logins = login_hazards(&object.definition, &without_password);
-                let hazard = hazards(&object.definition).into_iter().chain(of_logins).next()?;
+                let mut of_file = hazards(&object.definition).into_iter().chain(of_logins);
+                let hazard = of_file.next().or_else(|| self.hazard_of_dump(&object.definition))?;
                 Some(StoredHazard { key: object.key(), since: object.updated, hazard })
             }));
         }
         Ok(found)
+    }
+
+    /// All replicas have the same image, so the first stands for them.
+    fn hazard_of_dump(&self, definition: &Definition) -> Option<Hazard> {
+        let Spec::Containers(spec, _) = &definition.spec else { return None };
+        spec.backup.as_ref().filter(|it| !it.dump.is_empty())?;
+
+        let first = ReplicaKey::new(&definition.meta.group, &definition.meta.name, 1);
+        dump_hazard(spec, &self.filled_image_volumes(&first))
     }
 
     fn logins_without_password(&self) -> Result<BTreeSet<ObjectKey>, Error> {

@@ -68,6 +68,7 @@ pub fn hazards(definition: &Definition) -> Vec<Hazard> {
     match &definition.spec {
         Spec::Containers(spec, init) => {
             found.check_backup(spec);
+            found.check_dump(spec, &[]);
             found.check_guards(spec);
             found.check_host_network(spec);
             found.check_placement(spec);
@@ -80,7 +81,7 @@ pub fn hazards(definition: &Definition) -> Vec<Hazard> {
         Spec::Httpauth(spec) if crate::htpasswd::is_hash(&spec.password) => found.add(
             Cause::HashAsPassword,
             "spec.password",
-            "is a hash, but counts as the password itself, so whoever reads it can log in",
+            "is a hash, but counts as the password itself, so anybody who reads it can log in",
             "write `htpasswd: NAME:HASH` instead of `username` and `password`",
         ),
         Spec::Backuptarget(spec) if spec.url.starts_with("rclone:") && spec.image.is_empty() => {
@@ -100,6 +101,13 @@ pub fn hazards(definition: &Definition) -> Vec<Hazard> {
 pub fn new_hazard(wanted: &Definition, stored: Option<&Definition>) -> Option<Hazard> {
     let known = stored.map(hazards).unwrap_or_default();
     hazards(wanted).into_iter().find(|hazard| hazard.is_new(&known))
+}
+
+/// Returns the hazard of a dump beside the volumes that only the image declares, which no file shows.
+pub fn dump_hazard(spec: &ContainersSpec, volumes_of_image: &[String]) -> Option<Hazard> {
+    let mut found = Hazards::default();
+    found.check_dump(spec, volumes_of_image);
+    found.0.pop()
 }
 
 /// Returns the routes of a definition whose `auth` names one of the `httpauth` objects that
@@ -172,8 +180,10 @@ impl Hazards {
                 "begin with `set -o pipefail;`",
             );
         }
+    }
 
-        let volumes = spec.volumes_of_dump();
+    fn check_dump(&mut self, spec: &ContainersSpec, of_image: &[String]) {
+        let volumes = spec.volumes_of_dump(of_image);
         if volumes.len() > 1 {
             self.add(
                 Cause::VolumesBesideDump,
@@ -219,7 +229,7 @@ impl Hazards {
                         port.host,
                         route.key()
                     ),
-                    "a route needs no published port; remove it, bind it to `127.0.0.1`, or give it an `allow` of its own",
+                    "a route needs no published port; remove it, or bind it to `127.0.0.1`",
                 );
             }
         }

@@ -1,8 +1,11 @@
 //! Stores requests to back up, check and restore data, and lists what has become of them.
 
+use std::collections::BTreeSet;
+
 use smr_keyspace::{JOB_RUNS, OBJECTS};
 use smr_model::{
-    DataJob, GoDuration, JobKey, JobRun, MoveTask, Reason, ReasonCode, ReplicaKey, ReplicaStatus,
+    DataJob, GoDuration, JobKey, JobRun, LocatedVolume, MoveTask, Reason, ReasonCode, ReplicaKey,
+    ReplicaStatus, VolumeOrigin,
 };
 use smr_operations::{Plan, PlanError, SnapshotRequest, data_job_key, job_state_key};
 use smr_wire::{BackupState, DataAction, DataRequest, OperationList, OperationView, VolumeList};
@@ -76,12 +79,27 @@ impl Control {
                 }
             };
             let stored = self.stored_object(&replica.object()).ok().flatten();
+            let of_image = self.filled_image_volumes(replica);
             let may_be_lacking = matches!(stored.map(|it| it.definition.spec),
-                Some(smr_model::Spec::Containers(spec, _)) if spec.dump_may_lack(&volume.mount_point));
+                Some(smr_model::Spec::Containers(spec, _)) if spec.dump_may_lack(&volume.mount_point, &of_image));
             let last = last.filter(|_| !may_be_lacking);
             volume.backup = Some(BackupState { last, checked: last.and(success(DataJob::Check)) });
         }
         Ok(list)
+    }
+
+    /// Returns the mount points of a replica's volumes that only its image declares, and that have files.
+    pub(crate) fn filled_image_volumes(&self, replica: &ReplicaKey) -> Vec<String> {
+        let plan = self.data_plan();
+        let has_files = |volume: &LocatedVolume| {
+            let data = plan.volume_data(volume.node, &volume.source).ok().flatten();
+            data.is_some_and(|it| it.filled_at.is_some())
+        };
+
+        let written = plan.written_volumes(replica).unwrap_or_default().into_iter();
+        let of_image = written.filter(|it| it.kind == VolumeOrigin::Image && has_files(it));
+        let paths: BTreeSet<_> = of_image.map(|it| it.mount_point).collect();
+        paths.into_iter().collect()
     }
 
     /// Adds to each replica's reason what has happened to its data, and what is left of that.

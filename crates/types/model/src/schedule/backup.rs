@@ -292,22 +292,24 @@ impl Backup {
 }
 
 impl ContainersSpec {
-    /// Returns the mount points of the declared volumes that a dump would have to stand for.
-    pub(crate) fn volumes_of_dump(&self) -> Vec<&str> {
+    /// Returns the mount points of the volumes that a dump would have to stand for. `of_image` has those
+    /// of the volumes that only the image declares, and in which a node has seen files.
+    pub(crate) fn volumes_of_dump<'a>(&'a self, of_image: &'a [String]) -> Vec<&'a str> {
         let Some(backup) = self.backup.as_ref().filter(|it| !it.dump.is_empty()) else {
             return Vec::new();
         };
         let with_data = self.volumes.iter().filter(|it| !it.read_only && self.is_pinned_by(it));
-        with_data.map(|it| it.mount_point.as_str()).filter(|it| !backup.excludes(it)).collect()
+        let paths = with_data.map(|it| &it.mount_point).chain(of_image);
+        paths.map(String::as_str).filter(|it| !backup.excludes(it)).collect()
     }
 
     /// Returns whether the backup is a dump that may lack the volume at this path. A dump stands for one
     /// volume, and nothing tells which of several that is.
-    pub fn dump_may_lack(&self, mount_point: &str) -> bool {
+    pub fn dump_may_lack(&self, mount_point: &str, of_image: &[String]) -> bool {
         let Some(backup) = self.backup.as_ref().filter(|it| !it.dump.is_empty()) else {
             return false;
         };
-        match self.volumes_of_dump()[..] {
+        match self.volumes_of_dump(of_image)[..] {
             [] => backup.excludes(mount_point),
             [only] => !is_same_path(only, mount_point),
             _ => true,

@@ -113,7 +113,7 @@ fn a_stored_dump_with_an_unchecked_pipe_expires_no_snapshot() {
 fn a_dump_stands_for_one_volume_at_most() {
     let lacks = |volumes: &[&str], backup| {
         let spec = stored_spec(volumes, backup);
-        ["/db", "/uploads"].map(|path| spec.dump_may_lack(path))
+        ["/db", "/uploads"].map(|path| spec.dump_may_lack(path, &[]))
     };
     let both = ["/db", "/uploads"];
 
@@ -124,4 +124,20 @@ fn a_dump_stands_for_one_volume_at_most() {
         [false, true]
     );
     assert_eq!(lacks(&["/db"], serde_json::json!({"dump": ["dump"]})), [false, true]);
+}
+
+#[test]
+fn the_volumes_of_the_image_count_beside_a_dump() {
+    let dump = serde_json::json!({"dump": ["dump"]});
+    let of_image = ["/db", "/uploads"].map(str::to_owned);
+
+    let without_volumes = stored_spec(&[], dump.clone());
+    assert!(!without_volumes.dump_may_lack("/db", &of_image[..1]));
+    assert!(without_volumes.dump_may_lack("/db", &of_image));
+    assert!(smr_model::dump_hazard(&without_volumes, &of_image[..1]).is_none());
+
+    let with_exports = stored_spec(&["/exports"], dump);
+    assert!(with_exports.dump_may_lack("/exports", &of_image[..1]));
+    let hazard = smr_model::dump_hazard(&with_exports, &of_image[..1]).unwrap();
+    assert!(hazard.message.contains("`/exports` and `/db`"), "{hazard:?}");
 }
