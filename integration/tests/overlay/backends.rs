@@ -77,6 +77,9 @@ fn check(backend: &Plain) {
     assert_eq!(peers, ["n1", "n3"]);
     let trace = cluster[1].ok(&["net", "trace", "cluster.shop-web-3.private"]).unwrap();
     assert!(trace.contains("not encrypted"), "{trace}");
+    let promise = "kind: network\nmeta: {group: a, name: safe}\nspec: {driver: overlay, options: {encrypted: ''}}";
+    let refusal = cluster[1].apply(promise).unwrap_err().to_string();
+    assert!(refusal.contains("encrypts no network"), "{refusal}");
 
     // A packet of the advertised MTU arrives unfragmented.
     let there = probe(&rig, 3);

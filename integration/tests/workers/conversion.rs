@@ -106,14 +106,14 @@ mod from_5864003 {
     use super::*;
     use crate::backups::operate;
 
-    /// Visits `shop.test` through every node until `work` ends. Fails if a request does.
-    fn under_visitor(rig: &Rig, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    /// Visits `shop.test` through these nodes until `work` ends. Fails if a request does.
+    fn under_visitor(rig: &Rig, hosts: &[u32], work: impl FnOnce() -> Result<()>) -> Result<()> {
         let visit = |host: u32| {
             let target = format!("shop.test:443:{}", rig[host].address());
             let options = ["-kf", "-m", "20", "--fail-early", "--rate", "20/s", "--resolve"];
             rig[1].curl(&[&options[..], &[&target, "https://shop.test/secret?[1-5]"]].concat())
         };
-        for host in 1..=3 {
+        for &host in hosts {
             wait("the route", LIMIT, || visit(host).map_err(|error| error.to_string()))?;
         }
 
@@ -128,7 +128,7 @@ mod from_5864003 {
                 });
                 (end, visitor)
             };
-            let (ends, visitors): (Vec<_>, Vec<_>) = (1..=3).map(start).unzip();
+            let (ends, visitors): (Vec<_>, Vec<_>) = hosts.iter().copied().map(start).unzip();
             let result = work();
             drop(ends);
             visitors.into_iter().try_for_each(|visitor| visitor.join().unwrap()).and(result)
@@ -177,7 +177,7 @@ mod from_5864003 {
             cluster[1].ok(&format!("--context laptop {line}").split(' ').collect::<Vec<_>>())
         };
 
-        under_visitor(&rig, || {
+        under_visitor(&rig, &[1, 2, 3], || {
             let binary = smr_binary()?.display().to_string();
             cluster[1].ok(&["upgrade", &binary, "--node", "n1"])?;
             wait_problem(&cluster[1], "smrctl upgrade", true)?;
@@ -203,6 +203,84 @@ mod from_5864003 {
         cluster[1].ok(&["cert", "rotate-ca", "--force"])?;
         wait_problem(&cluster[1], "trust/", false)?;
         assert_ne!(cluster[1].smrctl(&["--context", "laptop", "ps"])?.code, 0);
+        Ok(())
+    }
+
+    /// Kills the leader, and starts it again once another one leads.
+    fn kill_leader(cluster: &mut Cluster) -> Result<()> {
+        let leader = cluster.leader(1)?;
+        cluster.node(leader).kill()?;
+        wait("another leader", LIMIT, || match cluster.leader(leader % 3 + 1) {
+            Ok(new) if new != leader => Ok(()),
+            other => Err(format!("{other:?}")),
+        })?;
+        cluster.node(leader).restart()
+    }
+
+    #[test]
+    fn the_conversion_outlasts_its_leaders_and_ends_the_keys_of_the_workers() -> Result<()> {
+        let Some(rig) = Rig::require(5) else { return Ok(()) };
+        let released = released_binary("5864003")?;
+        let mut cluster = Cluster::prepare_binary(&rig, &released, NO_UPSTREAM)?;
+        for node in cluster.nodes() {
+            node.install_private_binary(&released)?;
+        }
+        join(&mut cluster, 3)?;
+        cluster.wait_voters(3)?;
+        let shop = site("shop", 4, 8004) + "  routes: [shop.test]\n";
+        cluster[1].apply(&format!("{shop}---{}", site("e", 5, 8005)))?;
+        let before = [started(&rig[4]), started(&rig[5])];
+
+        // What a worker had while it was trusted.
+        let old_key = data_key(&cluster[4]);
+        let held = ["node.pem", "admin.pem"].map(|it| rig.dir().join(it).display().to_string());
+        fs::copy(cluster[4].data_dir().join("pki/node.pem"), &held[0])?;
+        let contexts = smr_pki::ContextStore::open(cluster[4].dir().join("home/.smrctl/contexts"));
+        contexts.get("n4")?.credentials()?.save(Path::new(&held[1]))?;
+        let objects = format!("https://{}:1443/api/v1/objects", rig[1].address());
+        let accepted = || {
+            held.iter().filter(|it| rig[4].curl(&["-kf", "--cert", it, &objects]).is_ok()).count()
+        };
+        assert_eq!(accepted(), 2);
+
+        under_visitor(&rig, &[4], || {
+            let binary = smr_binary()?.display().to_string();
+            let upgrade =
+                |cluster: &Cluster, node| cluster[1].ok(&["upgrade", &binary, "--node", node]);
+            for node in ["n4", "n5", "n2", "n3"] {
+                upgrade(&cluster, node)?;
+            }
+            for client in cluster.nodes().iter().map(|it| it.dir().join("bin/smrctl")) {
+                fs::remove_file(&client)?;
+                std::os::unix::fs::symlink(&binary, client)?;
+            }
+
+            // The upgrade of the last node starts the conversion, which one worker misses.
+            cluster.node(5).kill()?;
+            cluster.node(1).stop()?;
+            cluster[1].install_private_binary(Path::new(&binary))?;
+            cluster.node(1).restart()?;
+            kill_leader(&mut cluster)?;
+            wait_restricted(&cluster[4], true)?;
+            kill_leader(&mut cluster)?;
+            wait_no_note(&cluster[1], "data key")?;
+            cluster.node(5).spawn()?;
+            wait_restricted(&cluster[5], true)?;
+            cluster.wait_ready_of(&[1], &[1, 2, 3, 4, 5])?;
+
+            wait_problem(&cluster[1], "smrctl cert rotate-ca", true)?;
+            cluster[1].ok(&["cert", "rotate-ca", "begin"])?;
+            kill_leader(&mut cluster)?;
+            cluster[1].ok(&["cert", "rotate-ca", "--force"])?;
+            wait_problem(&cluster[1], "trust/", false)
+        })?;
+        assert_eq!([started(&rig[4]), started(&rig[5])], before);
+
+        assert_eq!(accepted(), 0);
+        let backup = rig.dir().join("backup").display().to_string();
+        smr(&cluster[1], &["backup", "create", &backup, "--no-passphrase"])?;
+        assert!(!opens(&cluster[1], &backup, &old_key));
+        assert!(opens(&cluster[1], &backup, &data_key(&cluster[1])));
         Ok(())
     }
 }
