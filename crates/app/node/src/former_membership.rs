@@ -129,7 +129,7 @@ impl FormerMembership {
 pub(crate) async fn remove(engine: &DockerEngine) -> anyhow::Result<Vec<String>> {
     let containers = engine.list().await?;
     let removals = containers.iter().map(|container| async {
-        engine.stop(&container.id, None, STOP_TIMEOUT).await?;
+        smr_agent::stop_with_hooks(engine, &container.id, None, STOP_TIMEOUT).await?;
         engine.remove(&container.id).await
     });
     join_all(removals).await.into_iter().collect::<Result<Vec<()>, _>>()?;

@@ -89,7 +89,7 @@ pub(crate) async fn clean_up_if_removed(
 pub(crate) async fn remove_all(engine: &dyn ContainerEngine) -> Result<usize, Error> {
     let all = engine.list().await?;
     let removals = all.iter().map(|container| async {
-        engine.stop(&container.id, None, Duration::from_secs(10)).await?;
+        smr_agent::stop_with_hooks(engine, &container.id, None, Duration::from_secs(10)).await?;
         engine.remove(&container.id).await
     });
     let outcomes = join_all(removals).await;

@@ -77,7 +77,7 @@ pub(crate) async fn after_start(engine: &dyn ContainerEngine, id: &str) -> Resul
 ///
 /// The hooks share the grace period with the signal, because other nodes count on a container being
 /// gone after that time.
-pub(crate) async fn stop(
+pub async fn stop(
     engine: &dyn ContainerEngine,
     id: &str,
     signal: Option<&str>,

@@ -53,6 +53,7 @@ pub use copies::{Chunks, CopyOptions, CopyReceiver, CopyTransport};
 pub use debug_log::DebugLog;
 pub use endpoint_publisher::{DrainBarrier, Withdrawn};
 pub use engine_disk::{CleanupLimits, EngineDisk};
+pub use hooks::stop as stop_with_hooks;
 pub use host::Host;
 pub use image_source::{ImageHolder, OtherNodesImages, image_offers};
 pub use monitor::EngineStatus;
