@@ -94,13 +94,7 @@ impl Control {
                 continue;
             }
             let known = &ReplicaVolumes { volumes: vec![on(*node)] };
-            let start = Start {
-                definition,
-                known,
-                image_volumes: &[],
-                previous_mounts: None,
-                previous_image_volumes: &[],
-            };
+            let start = start_without_image(definition, known);
             let allowed = self.allowed_nodes(definition)?;
             if allowed.iter().all(|it| start.data_left_behind(&on(*it)).is_empty()) {
                 continue;
@@ -203,15 +197,19 @@ fn lost_by_rename<'v>(
             ..(*data).clone()
         };
         let known = &ReplicaVolumes { volumes: vec![(*data).clone()] };
-        let start = Start {
-            definition,
-            known,
-            image_volumes: &[],
-            previous_mounts: None,
-            previous_image_volumes: &[],
-        };
-        !start.data_left_behind(&new).is_empty()
+        !start_without_image(definition, known).data_left_behind(&new).is_empty()
     };
     let pinning = pinning_volumes(known, old).into_iter().map(|(data, _)| data);
     pinning.filter(|it| it.kind == VolumeOrigin::Image || it.name.contains("((")).find(is_lost)
+}
+
+/// Returns a start as an apply foresees it, which knows neither the image nor the previous container.
+fn start_without_image<'a>(definition: &'a Definition, known: &'a ReplicaVolumes) -> Start<'a> {
+    Start {
+        definition,
+        known,
+        image_volumes: &[],
+        previous_mounts: None,
+        previous_image_volumes: &[],
+    }
 }
