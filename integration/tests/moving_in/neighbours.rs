@@ -79,6 +79,11 @@ fn a_projects_own_name_wins_over_a_neighbours() -> Result<()> {
 
     let problems = "smrctl status | grep -c 'the name `db` leads to container `other`'";
     shell.until(problems, "1")?;
-    shell.run(".", "docker kill other")?;
+
+    // With a final dot, the name is asked as nginx's `resolver` does.
+    assert_eq!(shell.run(".", &ask("db."))?, "other");
+    shell.run(".", "smrctl restart shop/web --wait")?;
+    assert_eq!(shell.run(".", &ask("db."))?, "own");
+    assert_eq!(shell.run(".", &ask("other."))?, "other");
     shell.until(problems, "0")
 }

@@ -13,7 +13,9 @@ use serde_json::Value;
 use smr_keyspace::OBJECTS;
 use smr_model::{
     DEFAULT_PREFIX, Definition, Health, Kind, Neighbour, Spec, TroubleSubject,
-    annotations::SWARM_NAME, project_group, published_ports, spec::ContainersSpec,
+    annotations::{DOCKER_ID, SWARM_NAME},
+    project_group, published_ports,
+    spec::ContainersSpec,
 };
 use smr_takeover::{Claims, PortClaim, Refusal};
 use smr_wire::{ErrorDetail, NodeNeighbours, NodeView, Warning};
@@ -194,6 +196,25 @@ impl Control {
             .collect();
 
         Ok(smr_takeover::shadowed_names(running, &services))
+    }
+
+    /// Returns the names and aliases of a group's services on any of these networks, from the local copy.
+    /// What Docker's clients have created is left out, because they compare its links with their request.
+    pub fn service_names_on(&self, group: &str, networks: &[String]) -> BTreeSet<String> {
+        let services = OBJECTS.selecting(Some(DEFAULT_PREFIX), Some(Kind::Containers), Some(group));
+        let rows = self.scan(services.query()).map(|it| it.kvs).unwrap_or_default();
+
+        let mut names = BTreeSet::new();
+        for object in rows.iter().filter_map(|row| self.decode(row).ok()) {
+            let Definition { meta, spec: Spec::Containers(spec, _), .. } = object.definition else {
+                continue;
+            };
+            let is_reached = spec.networks.iter().any(|it| networks.contains(&it.name));
+            if is_reached && !meta.annotations.contains_key(DOCKER_ID) {
+                names.extend(spec.aliases.into_iter().chain([meta.name]));
+            }
+        }
+        names
     }
 
     /// Returns whether a group has a `containers` object.

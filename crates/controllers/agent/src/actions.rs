@@ -229,6 +229,7 @@ impl Executor {
             generation,
         };
         self.network.borrow().configure(key, &mut spec);
+        self.network.borrow().hide_own_names(&self.control, &key.group, &mut spec);
         spec.image = self.images.release_image(key, Some(generation), &spec.image).await?;
         if (spec.image.contains('@') || is_image_id(&spec.image))
             && let Some(name) = local_name(engine, &spec.image).await.map_err(failed)?
@@ -384,6 +385,7 @@ impl Executor {
                 engine.rename(&id, &name).await.map_err(failed)?;
                 if let Some(mut spec) = spec {
                     self.network.borrow().configure(key, &mut spec);
+                    self.network.borrow().hide_own_names(&self.control, &key.group, &mut spec);
                     engine.update(&id, &spec).await.map_err(|error| engine_problem(&error))?;
                 }
                 Ok(Outcome::Done)

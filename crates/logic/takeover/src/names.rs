@@ -2,12 +2,13 @@
 //!
 //! The engine answers a container's query before the cluster does, and knows the names on an external network.
 //! A project's `db` is therefore shadowed by any other `db` on a network that one of its services shares.
-//! A replica's `resolv.conf` leads around that, but not every program reads its search domains.
+//! A replica hides the names that its project had when it was created. For later ones its `resolv.conf` leads
+//! around that, but not every program reads its search domains.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use smr_model::{Neighbour, TroubleSubject, spec::ContainersSpec};
+use smr_model::{EngineSpec, Neighbour, TroubleSubject, spec::ContainersSpec};
 
 /// A stored service: its group, its name and its definition.
 pub type NamedService<'a> = (&'a str, &'a str, &'a ContainersSpec);
@@ -18,6 +19,8 @@ struct Running<'a> {
     /// Its settings on each network.
     endpoints: &'a Value,
     service: Option<(&'a str, &'a str)>,
+    /// The names that the engine hides from it on external networks, separated by commas.
+    hidden_names: &'a str,
 }
 
 impl Running<'_> {
@@ -50,7 +53,13 @@ pub fn shadowed_names(
             let label = |name: &str| summary["Labels"][name].as_str();
             let service = label("smr.group").zip(label("smr.name"));
             let endpoints = &summary["NetworkSettings"]["Networks"];
-            Running { container: Neighbour::from_summary(summary), endpoints, service }
+            let hidden_names = label(EngineSpec::HIDDEN_NAMES_LABEL).unwrap_or_default();
+            Running {
+                container: Neighbour::from_summary(summary),
+                endpoints,
+                service,
+                hidden_names,
+            }
         })
         .collect();
 
@@ -78,12 +87,16 @@ pub fn shadowed_names(
             });
             let rival =
                 rivals.iter().find(|(_, names)| !is_known_to_engine && names.contains(name));
+            let client = running.iter().find(|it| {
+                it.group() == Some(group)
+                    && it.container.networks.contains(network)
+                    && !it.hidden_names.split(',').any(|hidden| hidden == name)
+            });
 
-            found.extend(rival.map(|(rival, _)| {
+            found.extend(rival.zip(client.and_then(|it| it.service)).map(|((rival, _), (_, client))| {
                 let message = format!(
-                    "on the network `{network}`, the name `{name}` leads to {} instead of `{group}/{name}` for programs \
-                     that use no search domains, such as nginx with `resolver`, and in containers from before 0.7; take \
-                     that container off the network, or rename one of the services",
+                    "on the network `{network}`, the name `{name}` leads to {} instead of `{group}/{name}` for some \
+                     programs in `{group}/{client}`; run `smrctl restart {group}/{client}`, or rename one of the services",
                     rival.container
                 );
                 (TroubleSubject::ShadowedName { service: format!("{group}/{name}") }, message)
@@ -122,6 +135,8 @@ mod tests {
         assert_eq!(count(&plain, json!([client, own, rival])), 1);
         assert_eq!(count(&aliased, json!([client, own, rival])), 0);
         assert_eq!(count(&aliased, json!([client, rival])), 1, "it runs on another node");
+        let labels = json!({"smr.group": "shop", "smr.name": "web", "smr.hidden-names": "db,web"});
+        assert_eq!(count(&plain, json!([running(labels, "proxy"), own, rival])), 0);
         assert_eq!(count(&plain, json!([own, rival])), 0, "no client runs here");
         assert_eq!(
             count(&plain, json!([client, neighbour("db", "back"), neighbour("web", "proxy")])),

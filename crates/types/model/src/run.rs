@@ -61,6 +61,10 @@ pub struct EngineSpec {
     /// decides when empty. Set by the node, not by definitions.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub gateway: String,
+    /// By external network, the names for which the engine must not answer with a container there.
+    /// Set by the node, not by definitions.
+    #[serde(skip)]
+    pub hidden_names: BTreeMap<String, std::collections::BTreeSet<String>>,
     /// DNS servers.
     pub dns: Vec<String>,
     /// DNS search domains; the host's when empty. Added by the node.
@@ -296,6 +300,9 @@ pub struct HostOriginal {
 }
 
 impl EngineSpec {
+    /// The label with a container's `hidden_names`, separated by commas. An engine lists no links.
+    pub const HIDDEN_NAMES_LABEL: &str = "smr.hidden-names";
+
     /// Returns this spec with the files at [`secret_paths`](Self::secret_paths) moved to `secrets`.
     #[must_use]
     pub fn with_secrets_in_memory(&self) -> Self {

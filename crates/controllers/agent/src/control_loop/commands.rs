@@ -241,6 +241,7 @@ impl ControlLoop {
     /// Reconnects a container to networks that it was disconnected from.
     fn reconnect(&self, key: ReplicaKey, id: String, mut spec: EngineSpec, networks: Vec<String>) {
         self.deps.network.borrow().configure(&key, &mut spec);
+        self.deps.network.borrow().hide_own_names(&self.deps.control, &key.group, &mut spec);
         let engine = Arc::clone(&self.deps.engine);
         // Completion arrives as an engine event.
         tokio::spawn(async move {

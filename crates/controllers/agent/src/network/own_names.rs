@@ -1,11 +1,17 @@
 //! Makes a project's own names win over those of its neighbours.
 //!
 //! The engine answers a container's query before the node does, and knows the names on an external
-//! network. Any container there can thus take the name `db` from the project. The engine does not
-//! know `db.GROUP.NETWORK.svc.private`, so programs must try that first, which `ndots:1` achieves.
-//! But with the DNS option `ndots`, the engine forwards no bare names, on which nginx's `resolver`
-//! relies. So the container gets a `resolv.conf` of its own.
+//! network. Any container there can thus take the name `db` from the project. Two measures prevent that:
+//!
+//! - The engine is told to hide the project's names on that network. This works for every program, but
+//!   only for the services that exist when the container is created.
+//! - The engine does not know `db.GROUP.NETWORK.svc.private`, so programs try that first, which `ndots:1`
+//!   achieves. But with the DNS option `ndots`, the engine forwards no bare names, on which nginx's
+//!   `resolver` relies. So the container gets a `resolv.conf` of its own.
 
+use std::collections::BTreeSet;
+
+use smr_control::Control;
 use smr_model::{ContainerFile, EngineSpec, ReplicaKey};
 
 use super::{BRIDGE, CLUSTER, NodeNetwork, joined_networks};
@@ -13,14 +19,13 @@ use super::{BRIDGE, CLUSTER, NodeNetwork, joined_networks};
 const PATH: &str = "/etc/resolv.conf";
 /// The engine's resolver in each container on a user-defined network.
 const ENGINE_RESOLVER: &str = "127.0.0.11";
+/// Bounds the size of a container's label and links.
+const MAX_HIDDEN_NAMES: usize = 512;
 
 impl NodeNetwork {
-    /// Returns the file for a container that is on both an external network and one of the node's.
-    pub(super) fn resolv_conf(
-        &self,
-        replica: &ReplicaKey,
-        spec: &EngineSpec,
-    ) -> Option<ContainerFile> {
+    /// Splits a container's networks into the node's and the external ones, if it has both and the node's
+    /// resolver answers it.
+    fn own_and_external(&self, spec: &EngineSpec) -> Option<(Vec<String>, Vec<String>)> {
         let resolver = self.resolver.as_ref()?;
         let is_own = |network: &String| {
             [BRIDGE, CLUSTER].contains(&network.as_str())
@@ -28,12 +33,42 @@ impl NodeNetwork {
                 || resolver.listen_addresses.contains_key(network)
                 || resolver.failed.contains(network)
         };
-        let (mut own, external): (Vec<_>, Vec<_>) =
-            joined_networks(spec).into_iter().partition(is_own);
+        let (own, external): (Vec<_>, Vec<_>) = joined_networks(spec).into_iter().partition(is_own);
+
         let is_served = own.iter().any(|network| resolver.listen_addresses.contains_key(network));
+        (is_served && !external.is_empty()).then_some((own, external))
+    }
+
+    /// Hides the names of the services that a container reaches on the node's networks from its other ones.
+    /// Comes after [`configure`](Self::configure).
+    pub(crate) fn hide_own_names(&self, control: &Control, group: &str, spec: &mut EngineSpec) {
+        // The engine then forwards no bare names, so a hidden one would lead nowhere.
+        if spec.options.dns_options.iter().any(|option| option.starts_with("ndots:")) {
+            return;
+        }
+        let Some((own, external)) = self.own_and_external(spec) else { return };
+        let names = control.service_names_on(group, &own).into_iter().take(MAX_HIDDEN_NAMES);
+        let names: BTreeSet<_> = names.collect();
+        if names.is_empty() {
+            return;
+        }
+
+        let label = Vec::from_iter(names.iter().map(String::as_str)).join(",");
+        spec.labels.insert(EngineSpec::HIDDEN_NAMES_LABEL.to_owned(), label);
+        spec.hidden_names = external.into_iter().map(|network| (network, names.clone())).collect();
+    }
+
+    /// Returns the file for a container that is on both an external network and one of the node's.
+    pub(super) fn resolv_conf(
+        &self,
+        replica: &ReplicaKey,
+        spec: &EngineSpec,
+    ) -> Option<ContainerFile> {
+        let resolver = self.resolver.as_ref()?;
+        let (mut own, _) = self.own_and_external(spec)?;
         let has_file = spec.files.iter().any(|file| file.path == PATH)
             || spec.mounts.iter().any(|mount| mount.target == PATH);
-        if external.is_empty() || !is_served || has_file {
+        if has_file {
             return None;
         }
 

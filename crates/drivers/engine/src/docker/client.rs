@@ -66,6 +66,12 @@ impl ApiVersion {
     pub(super) const GATEWAY_PRIORITY: Self = Self(1, 48);
     /// First version in which interface sysctls are endpoint options.
     pub(super) const ENDPOINT_SYSCTLS: Self = Self(1, 48);
+    /// First version that can name a container's interface.
+    pub(super) const INTERFACE_NAME: Self = Self(1, 48);
+    /// First version in which each endpoint has its own MAC address.
+    pub(super) const ENDPOINT_MAC_ADDRESS: Self = Self(1, 44);
+    /// First version that passes annotations to the runtime.
+    pub(super) const ANNOTATIONS: Self = Self(1, 43);
     /// First version that can mount a directory of a volume.
     pub(super) const VOLUME_SUBPATH: Self = Self(1, 45);
     /// First version that can make the mounts below a bind mount read-only.

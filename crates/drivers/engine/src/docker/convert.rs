@@ -21,6 +21,10 @@ use crate::{
     types::{Container, Health},
 };
 
+/// The target of a link that hides a name. The engine does not look up a link's alias on that network,
+/// and forwards the query if the target does not exist.
+pub(super) const NO_CONTAINER: &str = "smr.no-container";
+
 /// A container's network mode, the networks attached at creation, and those that need a separate
 /// call.
 pub(super) struct NetworkPlan {
@@ -55,6 +59,11 @@ pub(super) fn network_plan(spec: &EngineSpec, version: ApiVersion) -> NetworkPla
     let options = &spec.options.network_options;
     for (name, settings) in &mut networks {
         apply_network_options(settings, options.get(name).unwrap_or(&Value::Null));
+    }
+    for (name, settings) in &mut networks {
+        for hidden in spec.hidden_names.get(name).into_iter().flatten() {
+            settings.links.get_or_insert_default().push(format!("{NO_CONTAINER}:{hidden}"));
+        }
     }
     if version >= ApiVersion::GATEWAY_PRIORITY
         && let Some((_, settings)) = networks.iter_mut().find(|(name, _)| *name == spec.gateway)
@@ -264,13 +273,40 @@ pub(super) fn unsupported(spec: &EngineSpec, version: ApiVersion) -> Option<Stri
     if let Err(error) = plain_options(spec) {
         return Some(format!("invalid container option: {error}"));
     }
-    let (option, release) = spec.mounts.iter().find_map(|mount| {
-        if !mount.subdirectory.is_empty() && version < ApiVersion::VOLUME_SUBPATH {
-            return Some(("mounting a subdirectory of a volume", 26));
-        }
-        let is_too_old = mount.recursive == "readonly" && version < ApiVersion::RECURSIVE_READ_ONLY;
-        is_too_old.then_some(("a recursively read-only mount", 25))
-    })?;
+
+    let has_mount = |is_wanted: fn(&Mount) -> bool| spec.mounts.iter().any(is_wanted);
+    let has_endpoint_option = |pointer: &str| {
+        spec.options.network_options.values().any(|options| options.pointer(pointer).is_some())
+    };
+    let needs = [
+        (
+            has_mount(|it| !it.subdirectory.is_empty()),
+            ApiVersion::VOLUME_SUBPATH,
+            ("mounting a subdirectory of a volume", 26),
+        ),
+        (
+            has_mount(|it| it.recursive == "readonly"),
+            ApiVersion::RECURSIVE_READ_ONLY,
+            ("a recursively read-only mount", 25),
+        ),
+        (
+            has_endpoint_option("/MacAddress"),
+            ApiVersion::ENDPOINT_MAC_ADDRESS,
+            ("a fixed MAC address", 25),
+        ),
+        (
+            has_endpoint_option("/DriverOpts/com.docker.network.endpoint.ifname"),
+            ApiVersion::INTERFACE_NAME,
+            ("naming an interface", 28),
+        ),
+        (
+            spec.options.host_config.contains_key("Annotations"),
+            ApiVersion::ANNOTATIONS,
+            ("an annotation", 24),
+        ),
+    ];
+    let (.., (option, release)) =
+        needs.into_iter().find(|(is_used, since, _)| *is_used && version < *since)?;
     Some(format!("{option} requires Docker {release} or later"))
 }
 
@@ -663,6 +699,28 @@ mod tests {
         let spec = EngineSpec { mounts: vec![mount], ..Default::default() };
         assert!(unsupported(&spec, ApiVersion(1, 44)).unwrap().contains("Docker 26"));
         assert_eq!(unsupported(&spec, ApiVersion(1, 45)), None);
+    }
+
+    #[test]
+    fn an_old_engine_refuses_the_options_that_it_would_ignore() {
+        let on_network = |options: Value| {
+            let mut spec = EngineSpec::default();
+            spec.options.network_options.insert("lan".into(), options);
+            spec
+        };
+        let mut annotated = EngineSpec::default();
+        annotated.options.host_config.insert("Annotations".into(), serde_json::json!({"a": "b"}));
+        let named =
+            serde_json::json!({"DriverOpts": {"com.docker.network.endpoint.ifname": "lan"}});
+
+        for (spec, since, release) in [
+            (annotated, 43, "Docker 24"),
+            (on_network(serde_json::json!({"MacAddress": "02:00:00:00:00:01"})), 44, "Docker 25"),
+            (on_network(named), 48, "Docker 28"),
+        ] {
+            assert!(unsupported(&spec, ApiVersion(1, since - 1)).unwrap().contains(release));
+            assert_eq!(unsupported(&spec, ApiVersion(1, since)), None);
+        }
     }
 
     #[test]

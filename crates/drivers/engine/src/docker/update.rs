@@ -14,7 +14,7 @@ use smr_model::EngineSpec;
 use super::{
     DockerEngine,
     client::ApiVersion,
-    convert::{create_body, network_plan, sorted},
+    convert::{NO_CONTAINER, create_body, network_plan, sorted},
     failure::OperationContext,
 };
 use crate::{error::Error, reference::is_name};
@@ -100,7 +100,9 @@ fn aliases<'a>(settings: &'a EndpointSettings, implicit: &[String]) -> BTreeSet<
 fn has_options_of(current: &EndpointSettings, wanted: &EndpointSettings) -> bool {
     let lists = |it: &EndpointSettings| {
         let local = it.ipam_config.as_ref().and_then(|it| it.link_local_ips.clone());
-        [it.links.clone(), local].map(Option::unwrap_or_default)
+        // A project's names change with each new service, which is no reason to reconnect.
+        let links = it.links.iter().flatten().filter(|link| !link.starts_with(NO_CONTAINER));
+        [links.cloned().collect(), local.unwrap_or_default()]
     };
     let driver = current.driver_opts.clone().unwrap_or_default();
     let address = current.mac_address.as_ref().filter(|it| !it.is_empty());
