@@ -29,12 +29,15 @@ fn project(dir: &Path) {
     for (name, text) in [
         ("compose.yaml", PROJECT),
         ("music/one", "first"),
+        ("music/.licence", "private"),
         ("site.conf", "public"),
         ("acme.json", "account"),
     ] {
         fs::write(dir.join(name), text).unwrap();
     }
-    fs::set_permissions(dir.join("acme.json"), fs::Permissions::from_mode(0o600)).unwrap();
+    for name in ["acme.json", "music/.licence"] {
+        fs::set_permissions(dir.join(name), fs::Permissions::from_mode(0o600)).unwrap();
+    }
 }
 
 mod main_flow {
@@ -61,6 +64,8 @@ mod main_flow {
             cluster[1].ok(&["exec", &replica, "--", "sh", "-c", line]).unwrap()
         };
         let (here, elsewhere) = (on(1), on(2));
+
+        assert_eq!(run(&elsewhere, "cat /music/.licence"), "private");
 
         // A new file is visible at once on the local node, and on the other node after the next apply.
         fs::write(dir.path().join("music/two"), "second").unwrap();

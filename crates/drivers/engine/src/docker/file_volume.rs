@@ -8,6 +8,7 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
+    path::{Component, Path},
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -27,7 +28,7 @@ use bollard::{
     },
 };
 use jiff::Timestamp;
-use smr_model::{ContainerFile, EngineSpec, Mount, MountKind};
+use smr_model::{ContainerFile, EngineSpec, FileDirectory, Mount, MountKind};
 use tokio::time::Instant;
 
 use super::{DockerEngine, client::Api, failure::OperationContext, files, mounts};
@@ -83,6 +84,26 @@ fn delivery_for(spec: &EngineSpec, path: &str) -> FileDelivery {
         }
         _ => FileDelivery::Copied,
     }
+}
+
+/// Returns the paths at which files, and then those at which directories are mounted inside a copied
+/// directory, relative to it. It is read-only, so the engine cannot create these mount points.
+fn mount_points_in<'s>(spec: &'s EngineSpec, directory: &FileDirectory) -> [Vec<&'s str>; 2] {
+    let inside = |path: &'s String| {
+        let rest = path.strip_prefix(directory.target.trim_end_matches('/'))?.strip_prefix('/')?;
+        let is_plain = Path::new(rest).components().all(|it| matches!(it, Component::Normal(_)));
+        let is_missing = directory.files.iter().all(|file| file.path != rest);
+        (is_plain && is_missing && !rest.is_empty()).then_some(rest)
+    };
+
+    let files = spec.files.iter().chain(spec.secrets.iter().map(|it| &it.file));
+    let volumes = spec.mounts.iter().filter(|it| it.kind != MountKind::Bind).map(|it| &it.target);
+    let directories =
+        volumes.chain(spec.tmpfs.keys()).chain(spec.directories.iter().map(|it| &it.target));
+    [
+        files.map(|it| &it.path).filter_map(inside).collect(),
+        directories.filter_map(inside).collect(),
+    ]
 }
 
 /// Returns whether this is a helper container.
@@ -164,16 +185,23 @@ impl DockerEngine {
         };
         let mut numbered: Vec<ContainerFile> = files.iter().enumerate().map(number).collect();
         let directory = |index: usize| format!("directory-{index}");
+        let directories: Vec<String> = (0..spec.directories.len()).map(directory).collect();
+        let mut all_directories = directories.clone();
         for (index, it) in spec.directories.iter().enumerate() {
             let relocate = |file: &ContainerFile| ContainerFile {
                 path: format!("{}/{}", directory(index), file.path),
                 ..file.clone()
             };
             numbered.extend(it.files.iter().map(relocate));
+
+            let [of_files, of_directories] = mount_points_in(spec, it);
+            let in_volume = |path: &str| format!("{}/{path}", directory(index));
+            let empty_file = |path| ContainerFile { path, ..ContainerFile::default() };
+            numbered.extend(of_files.into_iter().map(in_volume).map(empty_file));
+            all_directories.extend(of_directories.into_iter().map(in_volume));
         }
-        let directories: Vec<String> = (0..spec.directories.len()).map(directory).collect();
         if let Err(error) =
-            self.fill_volume(context, &name, &spec.image, &directories, &numbered).await
+            self.fill_volume(context, &name, &spec.image, &all_directories, &numbered).await
         {
             self.clear_file_volume(&name).await;
             return Err(error);
