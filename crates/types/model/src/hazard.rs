@@ -169,7 +169,7 @@ impl Hazards {
                 Cause::PipeInDump,
                 "spec.backup.dump",
                 "has a pipe, so a failed dump could count as a backup",
-                "restic compresses by itself; or begin with `set -o pipefail;`",
+                "restic compresses by itself; or write `[bash, -o, pipefail, -c, SCRIPT]`, on Alpine with `sh`",
             );
         }
         if has_unchecked_pipe(&backup.load) {
@@ -177,7 +177,7 @@ impl Hazards {
                 Cause::PipeInLoad,
                 "spec.backup.load",
                 "has a pipe, so a failed load could count as a restore",
-                "begin with `set -o pipefail;`",
+                "write `[bash, -o, pipefail, -c, SCRIPT]`, on Alpine with `sh`",
             );
         }
     }
