@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use smr_model::{
     Definition, Mount, MountKind, ObjectKey, ReplicaKey, Spec,
     annotations::{DOCKER_ID, SWARM_ID, SWARM_NAME},
-    spec::{ContainersSpec, Volume, VolumeType},
+    spec::{ContainersSpec, Volume, VolumeSpec, VolumeType},
 };
 
 use crate::{
@@ -51,6 +51,21 @@ pub struct Writer<'a> {
     spec: &'a ContainersSpec,
     /// The mounts by their source on the engine, as the first replica has them.
     mounts: BTreeMap<String, &'a Volume>,
+    /// The mounts of data that exists outside the engine, by its host path or its place on a server.
+    directories: BTreeMap<String, &'a Volume>,
+}
+
+/// Returns where the data of a volume with a `device` is, such as `/srv/db` or `10.0.0.5:/db`. Its other
+/// options may have a password.
+fn device_of(volume: &VolumeSpec) -> Option<String> {
+    let options = &volume.driver_opts;
+    let device =
+        options.get("device").filter(|_| options.get("type").is_none_or(|it| it != "tmpfs"))?;
+    let mut mount_options = options.get("o").into_iter().flat_map(|it| it.split(','));
+    let server = mount_options.find_map(|it| it.strip_prefix("addr="));
+
+    let device = device.trim_end_matches('/');
+    Some(format!("{}{device}", server.filter(|_| device.starts_with(':')).unwrap_or_default()))
 }
 
 impl<'a> Writer<'a> {
@@ -79,12 +94,29 @@ impl<'a> Writer<'a> {
         let all = spec.volumes.iter().chain(init.iter().flat_map(|init| &init.volumes));
         let written = all.filter(|mount| !mount.read_only);
         let mounts: BTreeMap<_, _> = written.filter_map(|it| Some((source(it)?, it))).collect();
-        (!mounts.is_empty()).then_some(Self { definition, spec, mounts })
+
+        let directory = |source: &String, mount: &Volume| match mount.kind {
+            VolumeType::Bind => {
+                let is_data = mount.may_hold_data() && !source.starts_with("/dev/");
+                (is_data && !is_socket(source)).then(|| source.clone())
+            }
+            _ => device_of(volume_object(&key.group, mount, name(mount), &scope)?.1),
+        };
+        let directories =
+            mounts.iter().filter_map(|(source, it)| Some((directory(source, it)?, *it)));
+        let directories = directories.collect();
+
+        (!mounts.is_empty()).then_some(Self { definition, spec, mounts, directories })
     }
 
     /// Returns whether it writes to this volume or directory.
     pub fn writes_to(&self, source: &str) -> bool {
         self.mounts.contains_key(source)
+    }
+
+    /// Returns whether it writes to this path of [`directory_of_twin`](Self::directory_of_twin).
+    pub fn writes_to_directory(&self, path: &str) -> bool {
+        self.directories.contains_key(path)
     }
 
     /// Returns whether it is a Swarm service.
@@ -113,7 +145,7 @@ impl<'a> Writer<'a> {
         })
     }
 
-    /// Returns the position and path of a host directory that both write to at the same mount point, if
+    /// Returns the position and path of a directory or device that both write to at the same mount point, if
     /// `other` is the same service of the same file under another project name, and sharing is not allowed.
     pub fn directory_of_twin(&self, other: &Self) -> Option<(usize, &str)> {
         // The image of a build is named after its project.
@@ -128,12 +160,8 @@ impl<'a> Writer<'a> {
             return None;
         }
 
-        self.mounts.iter().find_map(|(path, mount)| {
-            let is_data = mount.kind == VolumeType::Bind
-                && mount.may_hold_data()
-                && !path.starts_with("/dev/")
-                && !is_socket(path);
-            other.mounts.get(path).filter(|it| is_data && it.mount_point == mount.mount_point)?;
+        self.directories.iter().find_map(|(path, mount)| {
+            other.directories.get(path).filter(|it| it.mount_point == mount.mount_point)?;
             Some((self.spec.volumes.iter().position(|it| it == *mount)?, path.as_str()))
         })
     }

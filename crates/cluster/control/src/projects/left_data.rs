@@ -8,7 +8,7 @@ use smr_model::{
     ReplicaKey, ReplicaVolumes, Spec, VolumeFacts, VolumeOrigin, full_image_name, is_same_path,
     spec::{ContainersSpec, Strategy, VolumeType},
 };
-use smr_reconcile::{Start, image_volume, pinning_volumes};
+use smr_reconcile::{Start, image_volume, is_mounted_by, pinning_volumes};
 use smr_takeover::Refusal;
 
 use crate::{Control, Error};
@@ -120,8 +120,8 @@ impl Control {
         Ok(())
     }
 
-    /// Refuses a new service that looks like one of the `omitted` under another name, if it cannot have
-    /// that one's volumes because they are named after their service.
+    /// Refuses a new service that looks like one of the `omitted` under another name, if it would not
+    /// have that one's volumes.
     pub(crate) fn check_renames(
         &self,
         definitions: &[Definition],
@@ -144,11 +144,12 @@ impl Control {
             });
 
             for definition in successors {
-                let Some(data) = lost_by_rename(old, &known, definition) else { continue };
+                let Some(data) = lost_by_rename(old, &known, definition, definitions) else {
+                    continue;
+                };
                 let (old, new) = (key.short(), definition.key().short());
                 let message = format!(
-                    "`{new}` would replace `{old}` without its data at `{}`, because the volume `{}` is named after \
-                     its service",
+                    "`{new}` would replace `{old}` without its data at `{}`, because it does not mount the volume `{}`",
                     data.mount_point, data.source
                 );
                 let hint = format!(
@@ -184,8 +185,12 @@ fn lost_by_rename<'v>(
     old: &Definition,
     known: &'v ReplicaVolumes,
     definition: &Definition,
+    applied: &[Definition],
 ) -> Option<&'v LocatedVolume> {
-    let Spec::Containers(spec, _) = &definition.spec else { return None };
+    let (Spec::Containers(old_spec, _), Spec::Containers(spec, _)) = (&old.spec, &definition.spec)
+    else {
+        return None;
+    };
     let replica = ReplicaKey::new(&definition.meta.group, &definition.meta.name, 1);
 
     let is_lost = |data: &&LocatedVolume| {
@@ -199,8 +204,19 @@ fn lost_by_rename<'v>(
         let known = &ReplicaVolumes { volumes: vec![(*data).clone()] };
         !start_without_image(definition, known).data_left_behind(&new).is_empty()
     };
-    let pinning = pinning_volumes(known, old).into_iter().map(|(data, _)| data);
-    pinning.filter(|it| it.kind == VolumeOrigin::Image || it.name.contains("((")).find(is_lost)
+    let is_named_after_service =
+        |data: &LocatedVolume| data.kind == VolumeOrigin::Image || data.name.contains("((");
+    // One image often serves several programs, and only some of them need the data.
+    let is_same_program = (&old_spec.entrypoint, &old_spec.args) == (&spec.entrypoint, &spec.args);
+    let is_dropped = |data: &LocatedVolume| {
+        !spec.volumes.iter().any(|it| is_same_path(&it.mount_point, &data.mount_point))
+            && !applied.iter().any(|it| is_mounted_by(data, it))
+    };
+
+    let candidates = pinning_volumes(known, old).into_iter().filter(|(data, is_written)| {
+        is_named_after_service(data) || (is_same_program && *is_written && is_dropped(data))
+    });
+    candidates.map(|(data, _)| data).find(is_lost)
 }
 
 /// Returns a start as an apply foresees it, which knows neither the image nor the previous container.

@@ -2,7 +2,7 @@
 //!
 //! Of two that share data, the younger one is refused, so that the first can always be applied.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use smr_model::{Definition, Kind, ObjectKey, Spec, annotations::DOCKER_REQUEST};
 use smr_reconcile::{SHARED_LABEL, Writer};
@@ -41,11 +41,13 @@ impl Control {
         let others =
             others.filter(|it| !applied.contains(&it.key()) && !leaving.contains(&it.key()));
         let all: Vec<&Definition> = others.chain(definitions).collect();
+        let volumes = all.iter().copied().filter(|it| it.kind() == Kind::Volume);
+        let volumes: BTreeMap<_, _> = volumes.map(|it| (it.key(), it.clone())).collect();
 
         for definition in definitions {
             let foreign = all.iter().copied().filter(|it| it.meta.group != definition.meta.group);
             if is_service(definition) {
-                self.check_directories(definition, foreign)?;
+                self.check_directories(definition, foreign, &volumes)?;
             } else {
                 self.check_declared_volume(definition, foreign)?;
             }
@@ -85,19 +87,21 @@ impl Control {
         &self,
         definition: &Definition,
         foreign: impl Iterator<Item = &'d Definition>,
+        volumes: &BTreeMap<ObjectKey, Definition>,
     ) -> Result<(), Error> {
-        let no_objects = std::collections::BTreeMap::new();
-        let Some(writer) = Writer::new(definition, &no_objects) else { return Ok(()) };
+        let Some(writer) = Writer::new(definition, volumes) else { return Ok(()) };
 
         for other in foreign.filter(|it| it.meta.name == definition.meta.name) {
-            let Some(twin) = Writer::new(other, &no_objects) else { continue };
+            let Some(twin) = Writer::new(other, volumes) else { continue };
             let Some((index, path)) = writer.directory_of_twin(&twin) else { continue };
 
-            let has_it =
-                |it: &Definition| Writer::new(it, &no_objects).is_some_and(|it| it.writes_to(path));
+            let has_it = |it: &Definition| {
+                Writer::new(it, volumes).is_some_and(|it| it.writes_to_directory(path))
+            };
+            let is_on_node = path.starts_with('/') && !path.starts_with("//");
             if !self.project(&other.meta.group)?.objects.contains(&other.key())
                 || self.used_since(other, has_it)? > self.used_since(definition, has_it)?
-                || self.run_apart(definition, other)?
+                || (is_on_node && self.run_apart(definition, other)?)
             {
                 continue;
             }
@@ -106,7 +110,7 @@ impl Control {
             let message =
                 format!("`{path}` has the data of `{twin}`, the same service in another project");
             let hint = format!(
-                "mount a named volume, or put `${{COMPOSE_PROJECT_NAME}}` into the path; after a rename, run `smrctl \
+                "mount a named volume without a `device`, or put `${{COMPOSE_PROJECT_NAME}}` into the path; after a rename, run `smrctl \
                  remove {}` first; to share the data, add `labels: {{{SHARED_LABEL}: \"true\"}}`",
                 other.meta.group
             );

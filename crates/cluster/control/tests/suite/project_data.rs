@@ -95,6 +95,41 @@ async fn a_second_project_from_one_file_needs_the_label_to_write_to_the_same_dir
 }
 
 #[tokio::test]
+async fn a_second_project_may_not_write_to_the_device_of_a_volume() {
+    let db = service("db", "volumes: [{type: volume, name: data, mountPoint: /data}]");
+    let with = |options: &str| volume(&format!("driver_opts: {{{options}}}")) + &db;
+
+    for (options, place) in [
+        ("type: none, o: bind, device: /srv/rows/", Some("`/srv/rows`")),
+        ("type: nfs, o: 'rw,addr=10.0.0.5', device: ':/rows'", Some("`10.0.0.5:/rows`")),
+        ("type: tmpfs, device: tmpfs", None),
+    ] {
+        let it = control().await;
+        assert_eq!(apply(&it, "shop", &with(options)).await, None);
+
+        let refused = apply(&it, "preview", &with(options)).await;
+        assert_eq!(refused.is_some(), place.is_some(), "{options}");
+        assert!(refused.unwrap_or_default().contains(place.unwrap_or_default()), "{options}");
+        assert_eq!(
+            apply(&it, "preview", &with("type: none, o: bind, device: /srv/other")).await,
+            None
+        );
+        assert_eq!(apply(&it, "shop", &with(options)).await, None);
+    }
+}
+
+#[tokio::test]
+async fn a_rename_is_refused_if_it_drops_the_mount_of_the_data() {
+    let (it, mount) = (control().await, "volumes: [{type: volume, name: rows, mountPoint: /data}]");
+    assert_eq!(apply(&it, "shop", &service("db", mount)).await, None);
+    record(&it, "volume", "rows").await;
+
+    let refused = apply(&it, "shop", &service("pg", "")).await.unwrap();
+    assert!(refused.contains("`rows`"), "{refused}");
+    assert_eq!(apply(&it, "shop", &service("report", "args: [report]")).await, None);
+}
+
+#[tokio::test]
 async fn a_rename_is_refused_while_the_old_service_has_a_volume_of_its_image() {
     let it = control().await;
     assert_eq!(apply(&it, "shop", &service("db", "")).await, None);
