@@ -20,7 +20,7 @@ use crate::{
     deliver::deliver,
     message::Message,
     receivers::{self, Entry},
-    state::Timing,
+    state::{Delivery, Timing},
 };
 
 /// The timeout for a test mail, which must finish before its API request times out.
@@ -79,13 +79,14 @@ impl Alerting {
 
     async fn test_receiver(&self, receiver: &Receiver) -> AlertAnswer {
         let message = Message::test(&receiver.name, self.control.node_name());
-        let answer = deliver(&self.control, receiver, &message, TEST_MAIL_TIMEOUT).await;
+        let outcome = deliver(&self.control, receiver, &message, TEST_MAIL_TIMEOUT).await;
 
         AlertAnswer {
             receiver: receiver.name.clone(),
             kind: receiver.kind.as_str().to_owned(),
-            ok: answer.is_ok(),
-            message: answer.unwrap_or_else(|failure| failure.message),
+            ok: outcome.delivery == Delivery::Accepted,
+            message: outcome.message,
+            text: outcome.text,
         }
     }
 
@@ -111,8 +112,8 @@ impl Alerting {
         }
 
         let answer = if tests { Some(self.test_receiver(&receiver).await) } else { None };
-        if let Some(AlertAnswer { message, .. }) = answer.as_ref().filter(|answer| !answer.ok) {
-            let node = self.control.node_name();
+        if let Some(answer) = answer.as_ref().filter(|answer| !answer.ok) {
+            let (node, message) = (self.control.node_name(), answer.full_message());
             let message =
                 format!("`{name}` did not accept the test message of `{node}`: {message}");
             let hint =
@@ -121,7 +122,11 @@ impl Alerting {
         }
 
         let existed = self.control.with_stale_reads(false).put_receiver(name, &spec).await?;
-        Ok(ReceiverChanged { name: name.to_owned(), existed, answer: answer.map(|it| it.message) })
+        Ok(ReceiverChanged {
+            name: name.to_owned(),
+            existed,
+            answer: answer.map(|it| it.full_message()),
+        })
     }
 
     /// Returns which failures none of the leader's receivers would be notified of.

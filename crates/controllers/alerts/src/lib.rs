@@ -27,6 +27,7 @@ mod leaderless;
 mod mail;
 mod message;
 mod notifier;
+mod outcome;
 mod receivers;
 mod state;
 mod troubles;

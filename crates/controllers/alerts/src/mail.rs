@@ -24,8 +24,9 @@ use smr_https::{Trust, is_loopback};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    deliver::{Failure, REQUEST_TIMEOUT, root_cause},
+    deliver::{REQUEST_TIMEOUT, root_cause},
     message::Message,
+    outcome::Outcome,
     state::Delivery,
 };
 
@@ -46,7 +47,7 @@ pub(crate) async fn send(
     trust: &Trust,
     message: &Message,
     limit: Duration,
-) -> Result<String, Failure> {
+) -> Result<Outcome, Outcome> {
     let mail = mail(receiver, message)?;
     let host = server.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let tls = || -> Result<TlsParameters, SmtpError> {
@@ -57,7 +58,7 @@ pub(crate) async fn send(
         }
         tls.build()
     };
-    let tls = || tls().map_err(|error| Failure::refused(format!("TLS: {}", root_cause(&error))));
+    let tls = || tls().map_err(|error| Outcome::refused(format!("TLS: {}", root_cause(&error))));
     let (tls, port) = match server.scheme() {
         "smtps" => (Tls::Wrapper(tls()?), IMPLICIT_TLS_PORT),
         // A local mail server rarely has a certificate, and the traffic stays on the machine.
@@ -67,7 +68,7 @@ pub(crate) async fn send(
             (Tls::None, LOCAL_SMTP_PORT)
         }
         "smtp" => (Tls::Required(tls()?), STARTTLS_PORT),
-        _ => return Err(Failure::refused("invalid URL; expected `smtp://...`")),
+        _ => return Err(Outcome::refused("invalid URL; expected `smtp://...`")),
     };
     let login = receiver.user.clone().zip(password);
     let login = login.map(|(user, password)| Credentials::new(user, password.to_owned()));
@@ -78,30 +79,36 @@ pub(crate) async fn send(
         // address.
         let domain = mail.envelope().from().and_then(qualified_domain);
         let hello = domain.map(ClientId::Domain).unwrap_or_default();
-        let mut connection = connect((host, server.port().unwrap_or(port)), tls, &hello).await?;
+        let connected = connect((host, server.port().unwrap_or(port)), tls, &hello).await;
+        // The server has seen no password yet.
+        let mut connection = connected.map_err(|error| match error.status() {
+            Some(_) => failed(&error, Delivery::Refused),
+            None => Outcome::refused(root_cause(&error)),
+        })?;
+
+        let refused = |error| failed(&error, Delivery::Refused);
         if let Some(login) = &login {
-            connection.auth(DEFAULT_MECHANISMS, login).await?;
+            connection.auth(DEFAULT_MECHANISMS, login).await.map_err(refused)?;
         }
-        send_envelope(&mut connection, mail.envelope(), &text).await?;
-        Ok(connection)
+        send_envelope(&mut connection, mail.envelope(), &text).await.map_err(refused)?;
+        Ok::<_, Outcome>(connection)
     });
     let mut connection = prepared
         .await
-        .map_err(|_| Failure::refused(format!("no response within {seconds} s")))?
-        .map_err(|error| Failure::refused(describe(&error)))?;
+        .map_err(|_| Outcome::refused(format!("no response within {seconds} s")))??;
     // A server that scans mail before replying delivers it even if the client has gone, so each
     // retry would be a duplicate. The library's transport does not report which step timed out, so
     // the steps are run here.
     let Ok(reply) = timeout_at(deadline, connection.message(&text)).await else {
-        return Ok(format!("sent, but not confirmed within {seconds} s"));
+        return Ok(Outcome::new(
+            Delivery::Accepted,
+            format!("sent, but not confirmed within {seconds} s"),
+        ));
     };
     let _ = timeout(QUIT_TIMEOUT, connection.abort()).await;
-    let reply = reply.map_err(|error| {
-        let outcome = if error.status().is_some() { Delivery::Refused } else { Delivery::Unknown };
-        Failure { message: describe(&error), delivery: outcome }
-    })?;
+    let reply = reply.map_err(|error| failed(&error, Delivery::Unknown))?;
     let reply_text = reply.message().next().unwrap_or_default();
-    Ok(format!("responded with {} {reply_text}", reply.code()).trim().to_owned())
+    Ok(Outcome::responded(Delivery::Accepted, reply.code()).with_text(reply_text))
 }
 
 async fn connect(
@@ -143,10 +150,11 @@ async fn send_envelope(
     connection.command(commands::Data).await.map(drop)
 }
 
-fn describe(error: &SmtpError) -> String {
+/// Describes an error of the session. `unanswered` is the delivery if the server gave no status.
+fn failed(error: &SmtpError, unanswered: Delivery) -> Outcome {
     match error.status() {
-        Some(code) => format!("responded with {code} {}", root_cause(error)),
-        None => root_cause(error),
+        Some(code) => Outcome::responded(Delivery::Refused, code).with_text(&root_cause(error)),
+        None => Outcome::broken(unanswered, &root_cause(error)),
     }
 }
 
@@ -165,9 +173,9 @@ fn message_id(from: &Address) -> String {
     format!("<{time:x}.{random:016x}@{}>", domain.as_deref().unwrap_or("localhost"))
 }
 
-fn mail(receiver: &Receiver, message: &Message) -> Result<Mail, Failure> {
-    let mailbox = |text: &String| -> Result<Mailbox, Failure> {
-        text.parse().map_err(|_| Failure::refused(format!("invalid email address `{text}`")))
+fn mail(receiver: &Receiver, message: &Message) -> Result<Mail, Outcome> {
+    let mailbox = |text: &String| -> Result<Mailbox, Outcome> {
+        text.parse().map_err(|_| Outcome::refused(format!("invalid email address `{text}`")))
     };
     let from = mailbox(&receiver.from)?;
     let mut mail = Mail::builder()
@@ -179,5 +187,5 @@ fn mail(receiver: &Receiver, message: &Message) -> Result<Mail, Failure> {
     for to in &receiver.to {
         mail = mail.to(mailbox(to)?);
     }
-    mail.body(message.text.clone()).map_err(|error| Failure::refused(error.to_string()))
+    mail.body(message.text.clone()).map_err(|error| Outcome::refused(error.to_string()))
 }

@@ -10,8 +10,9 @@ use tokio::task::JoinSet;
 use crate::{
     Alerting,
     condition::Evaluation,
-    deliver::{Failure, deliver},
+    deliver::deliver,
     message::Message,
+    outcome::{Outcome, remove_stored_text},
     receivers::Entry,
     state::{AlertState, Delivery, Notifications},
 };
@@ -28,7 +29,7 @@ const MAIL_TIMEOUT: Duration = Duration::from_secs(300);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(55);
 
 /// The result of sending: receiver name, notifications and outcome.
-type SendResult = (String, Notifications, Result<String, Failure>);
+type SendResult = (String, Notifications, Outcome);
 
 /// A set of alerts, and the state of their delivery.
 pub(crate) struct Notifier {
@@ -57,7 +58,10 @@ impl Notifier {
             Self { alerting, alerts, receivers: BTreeMap::new(), sending: JoinSet::new() };
         notifier.load_receivers();
 
-        for AlertReceiver { name, error, failing_since, .. } in stored.receivers {
+        for AlertReceiver { name, mut error, failing_since, .. } in stored.receivers {
+            if let Some(error) = &mut error {
+                remove_stored_text(error);
+            }
             let Some(state) = notifier.receivers.get_mut(&name) else { continue };
             state.error = error.map(|error| (error, failing_since.unwrap_or_else(Timestamp::now)));
         }
@@ -138,8 +142,8 @@ impl Notifier {
         let receiver = state.entry.receiver.clone();
         let message = Message::new(&batch, control.node_name());
         self.sending.spawn(async move {
-            let result = deliver(&control, &receiver, &message, MAIL_TIMEOUT).await;
-            (name, batch, result)
+            let outcome = deliver(&control, &receiver, &message, MAIL_TIMEOUT).await;
+            (name, batch, outcome)
         });
     }
 
@@ -150,7 +154,7 @@ impl Notifier {
         };
         let now = Timestamp::now();
 
-        let (name, batch, result) = match joined {
+        let (name, batch, outcome) = match joined {
             Ok(sent) => sent,
             Err(error) => {
                 tracing::error!(%error, "sending an alert panicked");
@@ -163,24 +167,16 @@ impl Notifier {
         let Some(state) = self.receivers.get_mut(&name) else { return };
         state.is_busy = false;
 
-        let delivery = match result {
-            Ok(_) => {
-                let pause = if state.is_heartbeat() {
-                    HEARTBEAT_INTERVAL
-                } else {
-                    self.alerting.config.quiet
-                };
-                (state.failures, state.error) = (0, None);
-                state.next = after(now, pause);
-                Delivery::Accepted
-            }
-            Err(Failure { message, delivery }) => {
-                state.delay_retry(now);
-                state.set_error(message, now);
-                delivery
-            }
-        };
-        self.alerts.record_delivery(&name, &batch, delivery, now);
+        if outcome.delivery == Delivery::Accepted {
+            let pause =
+                if state.is_heartbeat() { HEARTBEAT_INTERVAL } else { self.alerting.config.quiet };
+            (state.failures, state.error) = (0, None);
+            state.next = after(now, pause);
+        } else {
+            state.delay_retry(now);
+            state.set_error(outcome.message, now);
+        }
+        self.alerts.record_delivery(&name, &batch, outcome.delivery, now);
     }
 
     /// Takes the answers to a test message as the latest word on whether each receiver works.

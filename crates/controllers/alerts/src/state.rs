@@ -11,7 +11,10 @@ use std::{
 use jiff::{SignedDuration, Timestamp};
 use smr_wire::{Alert, LastNotification, NotificationState};
 
-use crate::condition::{Condition, Evaluation, Urgency};
+use crate::{
+    condition::{Condition, Evaluation, Urgency},
+    outcome::remove_stored_text,
+};
 
 /// How long a resolved alert is remembered. Each time it fires again within this period, its quiet
 /// time doubles, so that a flapping condition causes fewer notifications.
@@ -70,8 +73,14 @@ impl Notifications {
 impl AlertState {
     /// Restores the state from the stored alerts.
     pub(crate) fn open(stored: Vec<Alert>) -> Self {
-        let alerts = stored.into_iter().map(|alert| (alert.object.clone(), alert)).collect();
-        Self { alerts, ..Self::default() }
+        let mut state = Self::default();
+        for mut alert in stored {
+            if alert.object.starts_with("receiver/") && remove_stored_text(&mut alert.reason) {
+                state.changed.insert(alert.object.clone());
+            }
+            state.alerts.insert(alert.object.clone(), alert);
+        }
+        state
     }
 
     /// Updates the alerts from the current conditions. Returns when to evaluate again if nothing

@@ -113,7 +113,7 @@ fn test_results_table(answers: &[AlertAnswer]) -> Table {
         table.row([
             (answer.receiver.clone(), CellColour::Plain),
             (answer.kind.clone(), CellColour::Plain),
-            (answer.message.clone(), colour),
+            (answer.full_message(), colour),
         ]);
     }
     table

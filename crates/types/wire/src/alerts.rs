@@ -186,6 +186,19 @@ pub struct AlertAnswer {
     pub kind: String,
     /// Whether it accepted the message.
     pub ok: bool,
-    /// Its response, or the error.
+    /// The status of its response, or the error.
     pub message: String,
+    /// The start of the text of its response. That may repeat a token, so only administrators get it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub text: String,
+}
+
+impl AlertAnswer {
+    /// Returns the message, followed by the receiver's own text.
+    pub fn full_message(&self) -> String {
+        match self.text.as_str() {
+            "" => self.message.clone(),
+            text => format!("{}: {text}", self.message),
+        }
+    }
 }

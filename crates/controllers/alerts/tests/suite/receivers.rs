@@ -68,7 +68,7 @@ async fn a_rejection_is_reported_without_url_or_token() {
     let answers = alerting.test().await.answers;
     let output: Vec<&str> = answers.iter().map(|it| it.message.as_str()).collect();
     assert_eq!(output[0], "responded with 404 Not Found");
-    assert_eq!(output[1], "responded with 404 Not Found: no_service");
+    assert_eq!(answers[1].full_message(), "responded with 404 Not Found: no_service");
     assert!(output[2].starts_with("cannot read `/nowhere/url`: No such file"), "{}", output[2]);
     assert_eq!(output[3], "`url` of `secret/ops/none` not found");
     assert!(!output[4].contains("hunter2") && !output[4].is_empty(), "{}", output[4]);
@@ -95,7 +95,7 @@ async fn mail_supports_every_tls_mode_and_never_downgrades() {
         };
         let is_plain = encryption == Encryption::None;
         let test = node.alerting(&config(if is_plain { "" } else { &trust })).test().await;
-        assert_eq!(test.answers[0].message, "responded with 250 queued");
+        assert_eq!(test.answers[0].full_message(), "responded with 250: queued");
         let mail = received.next().await;
         let wanted = [
             "RCPT TO:<kim@example.com>",
@@ -124,7 +124,8 @@ async fn a_mail_server_rejection_includes_the_reason() {
          from = \"smr@example.com\"\nto = \"nobody@example.com\"\n"
     ));
     let output = &alerting.test().await.answers[0];
-    assert_eq!((output.ok, output.message.as_str()), (false, "responded with 550 no such user"));
+    assert_eq!((output.ok, output.message.as_str()), (false, "responded with 550"));
+    assert_eq!(output.text, "no such user");
 }
 
 fn mail_receiver(address: std::net::SocketAddr, user: &str) -> String {

@@ -196,3 +196,60 @@ async fn a_heartbeat_is_called_without_a_message_and_is_a_problem_while_it_fails
     wait_for_problems(&node, &alerting, &[]).await;
     leader.abort();
 }
+
+fn is_stored(node: &Node, text: &str) -> bool {
+    let stored = node.control.store().list("/").unwrap().kvs;
+    stored.iter().any(|kv| String::from_utf8_lossy(&kv.value).contains(text))
+}
+
+#[tokio::test]
+async fn only_the_status_of_a_receiver_that_repeats_its_token_is_stored() {
+    let (address, _received) = web(|_| answer("401 Unauthorized", "hunter2 has expired")).await;
+    let node = Node::start().await;
+    let token = node.file("token", "hunter2");
+    let alerting = node.alerting(&format!(
+        "[alerts]\nafter = \"1s\"\n[alerts.receivers]\n\
+         ops = {{ type = \"webhook\", url = \"http://{address}\", token_file = \"{token}\" }}\n"
+    ));
+    report(&node, 1, ReplicaState::Backoff).await;
+    let leader = lead(&node, &alerting);
+
+    let mut changes =
+        smr_control::Reflector::new(node.control.store(), [smr_keyspace::own_range()]);
+    while !is_stored(&node, "responded with 401") {
+        changes.changed().await;
+    }
+    assert!(!is_stored(&node, "hunter2"));
+    assert_eq!(alerting.test().await.answers[0].text, "hunter2 has expired");
+    leader.abort();
+}
+
+#[tokio::test]
+async fn a_new_leader_removes_the_text_of_a_receiver_that_an_older_one_has_stored() {
+    let node = Node::start().await;
+    let (error, now) = ("responded with 401 Unauthorized: hunter2", Timestamp::now());
+    let receivers = serde_json::json!([{"name": "ops", "type": "webhook", "error": error}]);
+    let resolved = serde_json::json!({"object": "receiver/ops", "state": "failing", "reason": error,
+        "help": "", "since": now, "ended": now, "noted": now, "times": 1});
+    let old = smr_state::Txn::new()
+        .then(smr_keyspace::ALERT_RECEIVERS.put(&serde_json::from_value(receivers).unwrap()))
+        .then(
+            smr_keyspace::ALERTS
+                .key("receiver/ops")
+                .put(&serde_json::from_value(resolved).unwrap()),
+        );
+    let store = node.control.store();
+    store.txn_local(store.status().term, old).await.unwrap();
+
+    let config = "[alerts.receivers]\nops = { type = \"webhook\", url = \"http://127.0.0.1:1\" }\n";
+    let leader = lead(&node, &node.alerting(config));
+    let mut changes = smr_control::Reflector::new(store, [smr_keyspace::own_range()]);
+    let removed = async {
+        while is_stored(&node, "hunter2") {
+            changes.changed().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(30), removed).await.unwrap();
+    assert!(is_stored(&node, "responded with 401 Unauthorized"));
+    leader.abort();
+}

@@ -9,6 +9,7 @@ use smr_wire::{
 
 use crate::{
     api::Api,
+    caller::Caller,
     extract::{Json, Path, Query, ReadControl},
     respond::Failure,
 };
@@ -27,8 +28,16 @@ pub(super) async fn list(
     Ok(Json(AlertList { notes: control.admin().notes(), unnotified, ..list }))
 }
 
-pub(super) async fn test(State(api): State<Api>) -> Result<Json<AlertTest>, Failure> {
-    Ok(Json(api.runtime.alerts.test().await?))
+pub(super) async fn test(
+    State(api): State<Api>,
+    caller: Caller,
+) -> Result<Json<AlertTest>, Failure> {
+    let mut test = api.runtime.alerts.test().await?;
+    // A node forwards a user's request, and then decides by that user's role.
+    if !caller.role().may_admin() && !caller.role().is_node() {
+        test.answers.iter_mut().for_each(|answer| answer.text.clear());
+    }
+    Ok(Json(test))
 }
 
 pub(super) async fn problems(

@@ -312,3 +312,11 @@ async fn a_viewer_finds_no_value_on_any_route() {
     definitions.sort();
     assert_eq!(shown, definitions, "a route that answers with definitions is listed above");
 }
+
+#[tokio::test]
+async fn only_an_administrator_reads_the_text_of_a_receiver() {
+    let lab = lab().await;
+    for (role, text) in [(Role::Operator, ""), (Role::Admin, "hunter2 has expired")] {
+        assert_eq!(lab.api(role).test_alerts().await.unwrap().answers[0].text, text);
+    }
+}

@@ -375,7 +375,14 @@ impl AlertReceivers for Pretend {
     }
 
     async fn test(&self) -> Result<AlertTest, ApiError> {
-        Ok(AlertTest { node: "node-1".to_owned(), ..AlertTest::default() })
+        let answer = smr_wire::AlertAnswer {
+            receiver: "ops".to_owned(),
+            kind: "webhook".to_owned(),
+            ok: false,
+            message: "responded with 401 Unauthorized".to_owned(),
+            text: "hunter2 has expired".to_owned(),
+        };
+        Ok(AlertTest { node: "node-1".to_owned(), answers: vec![answer] })
     }
 }
 
