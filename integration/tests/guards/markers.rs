@@ -22,7 +22,7 @@ spec: {data: {token: MARK-configuration}}
 ---
 kind: httpauth
 meta: {group: m, name: staff}
-spec: {username: staff, password: MARK-httpauth}
+spec: {username: staff, password: MARK-httpauth, htpasswd: "ann:$apr1$MARK-ann$IRhhWsv6ZSej8NDjTbmQM0"}
 ---
 kind: volume
 meta: {group: m, name: share}
@@ -41,7 +41,10 @@ const REPLICAS: &[(&str, &str, &str, &str)] = &[
         "",
         r#"entrypoint: [sh, -c, "sleep 1000", MARK-entrypoint], args: [MARK-argument],
   configuration: {host: MARK-hostname, dir: MARK-directory}, hostname: (( .host )), envs: [A=MARK-env],
-  labels: {a: '(( lookup "secret/m/db:password" ))'}, logging: {driver: json-file, options: {env: A, tag: MARK-log-option}},
+  labels: {a: '(( lookup "secret/m/db:password" ))',
+    traefik.http.middlewares.a.basicauth.users: "ann:$apr1$MARK-ann$IRhhWsv6ZSej8NDjTbmQM0",
+    traefik.http.middlewares.b.basicauth.users: "bob:for-a-running-traefik"},
+  logging: {driver: json-file, options: {env: A, tag: MARK-log-option}},
   volumes: [{hostPath: 'DIR/(( lookup "secret/m/db:password" ))', mountPoint: /a},
     {hostPath: 'DIR/(( .dir ))', mountPoint: /b}],
   readiness: [{command: [echo, MARK-readiness]}], liveness: [{command: [echo, MARK-liveness]}]"#,
@@ -193,6 +196,10 @@ fn no_marker_reaches_a_viewer_the_log_or_the_store() {
     // Docker's API has the content of a config in base64.
     let configs = viewer.send("GET", "/configs", b"").unwrap().body;
     assert!(configs.contains("\"Data\":\"KioqKioq\""), "{configs}");
+
+    // A proxy that reads labels as a viewer still gets a hash that no `httpauth` object has.
+    let containers = viewer.send("GET", "/containers/json", b"").unwrap().body;
+    assert!(containers.contains("bob:for-a-running-traefik"), "{containers}");
 
     let (names, mut found) = (Names::read(&viewer), BTreeSet::new());
     let routes: Vec<_> = routes(&viewer).into_iter().filter(|it| it.is_for_viewers).collect();

@@ -9,7 +9,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use smr_wire::{
     Endpoint, Method, ReadQuery, Route,
-    content::{Binary, Json, MergePatch, Tar, Yaml},
+    content::{Binary, Json, LargeJson, MergePatch, Tar, Yaml},
 };
 
 use crate::{
@@ -33,6 +33,12 @@ impl<T: Serialize> Payload<Json<T>> for &T {
     fn attach(self, request: RequestBuilder) -> RequestBuilder {
         let text = serde_json::to_string(self).expect("wire types always serialize to JSON");
         with_body(request, text)
+    }
+}
+
+impl<T: Serialize> Payload<LargeJson<T>> for &T {
+    fn attach(self, request: RequestBuilder) -> RequestBuilder {
+        Payload::<Json<T>>::attach(self, request)
     }
 }
 

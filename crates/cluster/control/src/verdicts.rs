@@ -2,7 +2,10 @@
 
 mod removals;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use smr_keyspace::{RELEASES, VERDICTS, service_object};
 use smr_model::{
@@ -46,18 +49,20 @@ impl Control {
         };
 
         // Until the leader has seen a release, its verdicts are about the previous attempt.
-        let mut unseen = Vec::new();
-        for awaited in &request.releases {
-            let Some(release) = self.row(&RELEASES.key(&awaited.group))? else { continue };
+        let mut unseen = BTreeSet::new();
+        // Each release, service and replica is read once, however often the request names it.
+        let awaited: BTreeSet<_> =
+            request.releases.iter().map(|it| (&it.group, it.number)).collect();
+        for group in awaited.iter().map(|(group, _)| *group).collect::<BTreeSet<_>>() {
+            let Some(release) = self.row(&RELEASES.key(group))? else { continue };
             if !release.is_started {
-                unseen.push(&awaited.group);
+                unseen.insert(group);
             }
-            if release.number == awaited.number {
+            if awaited.contains(&(group, release.number)) {
                 list.orphans.extend(release.orphans.into_iter().map(|orphan| orphan.key));
             }
         }
 
-        // A service is read once, however often the request names it.
         let services: BTreeMap<_, _> = request.services.iter().map(|it| (&it.key, it)).collect();
         for awaited in services.into_values() {
             let mut verdict = self.service_verdict(&awaited.key, awaited.generation)?;
@@ -69,7 +74,7 @@ impl Control {
                     );
                 }
                 ReleaseState::Removed => {}
-                _ if unseen.contains(&&awaited.key.group) => {
+                _ if unseen.contains(&awaited.key.group) => {
                     verdict.status = ReleaseStatus::default()
                 }
                 _ => {}
@@ -78,7 +83,8 @@ impl Control {
         }
 
         let mut replicas = BTreeMap::<_, Vec<_>>::new();
-        for replica in &request.replicas {
+        let mut seen = BTreeSet::new();
+        for replica in request.replicas.iter().filter(|replica| seen.insert(*replica)) {
             replicas.entry(replica.object()).or_default().push(replica);
         }
         for (key, replicas) in replicas {

@@ -108,7 +108,11 @@ impl ReadinessWait {
             generation: changed.get(key).copied().unwrap_or(target.first_generation),
         };
         let services = self.wanted.iter().map(service).collect();
-        VerdictRequest { services, releases: self.releases.clone(), ..VerdictRequest::default() }
+        // The rest of a release can be large, and the server has it.
+        let releases = self.releases.iter().map(|AppliedRelease { group, number, .. }| {
+            AppliedRelease { group: group.clone(), number: *number, ..AppliedRelease::default() }
+        });
+        VerdictRequest { services, releases: releases.collect(), ..VerdictRequest::default() }
     }
 
     /// Returns whether a replica is the run of a step that the command has started.

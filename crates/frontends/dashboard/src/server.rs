@@ -269,7 +269,12 @@ async fn sign_in(
 }
 
 fn read_json<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
-    serde_json::from_slice(body).map_err(|err| ApiError::new(Code::BadRequest, err.to_string()))
+    smr_model::parse_request_json(body).map_err(invalid_json)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "called by `map_err`")]
+fn invalid_json(error: serde_json::Error) -> ApiError {
+    ApiError::new(Code::BadRequest, error.to_string())
 }
 
 /// An extractor for the authenticated guest. It runs before the body is read, so unauthenticated
@@ -289,25 +294,25 @@ impl FromRequestParts<Arc<Dashboard>> for SignedIn {
     }
 }
 
-/// Runs a change only once, however often it is retried.
+/// Runs a change only once, however often it is retried, and limits its size by the user's role.
 async fn idempotent(
     State(dashboard): State<Arc<Dashboard>>,
-    request: HttpRequest,
+    mut request: HttpRequest,
     next: Next,
 ) -> Response {
     let value = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     // Do not read the body of an unauthenticated request; the handler rejects it.
-    if dashboard.access.authenticate(value).is_err() {
+    let Ok(principal) = dashboard.access.authenticate(value) else {
         return next.run(request).await;
-    }
-    let result = idempotency::run_once(
-        &dashboard.responses,
-        &dashboard.epoch,
-        MAX_BODY_BYTES,
-        request,
-        next,
-    )
-    .await;
+    };
+    let limit = match &principal {
+        Principal::User(pass) if !pass.role.may_change() => smr_wire::content::SMALL_BODY_BYTES,
+        _ => MAX_BODY_BYTES,
+    };
+    DefaultBodyLimit::max(limit).apply(&mut request);
+
+    let result =
+        idempotency::run_once(&dashboard.responses, &dashboard.epoch, limit, request, next).await;
     result.unwrap_or_else(|error| ErrorResponse(error).into_response())
 }
 
@@ -369,7 +374,7 @@ async fn api(
     };
     let mut response = opened.cluster.request(request).await?;
     if as_yaml && response.status == 200 {
-        let object: Value = read_json(&response.body)?;
+        let object: Value = serde_json::from_slice(&response.body).map_err(invalid_json)?;
         response.body = smr_model::value_to_yaml(&object["definition"]).into();
         response.content_type = "application/yaml".to_owned();
     }

@@ -74,7 +74,7 @@ async fn handshake(
     else {
         return Ok(None);
     };
-    let hello: Hello = serde_json::from_str(&text).map_err(|err| {
+    let hello: Hello = smr_model::parse_request_json(text.as_bytes()).map_err(|err| {
         ApiError::new(Code::BadRequest, format!("invalid handshake message: {err}"))
     })?;
     let authorization = format!("Bearer {}", hello.token);
@@ -113,7 +113,7 @@ async fn send_updates(
                 socket.send(Message::text(log_message(id, &batch))).await?;
             }
             message = socket.recv() => match message {
-                Some(Ok(Message::Text(text))) => match serde_json::from_str::<PageMessage>(&text) {
+                Some(Ok(Message::Text(text))) => match smr_model::parse_request_json::<PageMessage>(text.as_bytes()) {
                     Ok(wish) => logs = wish.logs.map(|it| (it.id, LogFeed::start(relay, it))),
                     Err(error) => tracing::debug!(%error, "unknown request from a page"),
                 },

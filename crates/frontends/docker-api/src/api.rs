@@ -169,7 +169,7 @@ impl DockerApi {
         if worker::is_for_engine(&call, route.path) {
             return worker::relay(call, path, body).await;
         }
-        call.projection().apply((route.handler)(call, body).await?).await
+        call.projection().apply(&self.control, (route.handler)(call, body).await?).await
     }
 }
 

@@ -52,7 +52,7 @@ pub(crate) async fn read_json(body: RelayBody) -> Result<Value, Failure> {
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
-    serde_json::from_slice(&bytes)
+    smr_model::parse_request_json(&bytes)
         .map_err(|error| Failure::invalid(format!("invalid JSON: {error}")))
 }
 

@@ -9,16 +9,13 @@ use http::{StatusCode, header};
 use http_body_util::BodyExt as _;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use smr_control::Control;
-use smr_wire::{Code, ReadQuery};
+use smr_wire::{Code, ReadQuery, content::SMALL_BODY_BYTES};
 
 use crate::{
     api::Api,
     caller::Caller,
     respond::{Failure, json},
 };
-
-/// Maximum size of a typed JSON body, far above any real one.
-const JSON_LIMIT: usize = 1024 * 1024;
 
 /// Query parameters.
 pub(crate) struct Query<T>(pub(crate) T);
@@ -91,7 +88,7 @@ impl<T: DeserializeOwned> FromRequest<Api> for Json<T> {
     type Rejection = Failure;
 
     async fn from_request(request: Request, api: &Api) -> Result<Self, Failure> {
-        let body = read(request, api.config.body_limit.min(JSON_LIMIT)).await?;
+        let body = read(request, api.config.body_limit.min(SMALL_BODY_BYTES)).await?;
         parse(if body.trim().is_empty() { "{}" } else { &body }).map(Self)
     }
 }
@@ -114,7 +111,7 @@ impl<T: DeserializeOwned> FromRequest<Api> for LargeJson<T> {
 }
 
 fn parse<T: DeserializeOwned>(body: &str) -> Result<T, Failure> {
-    serde_json::from_str(body).map_err(|error| {
+    smr_model::parse_request_json(body.as_bytes()).map_err(|error| {
         Failure::new(Code::BadRequest, format!("cannot read the body: {error}"))
             .hint("the API description at `/api/v1/openapi.json` lists the fields")
     })

@@ -67,7 +67,7 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
         })
         .collect();
     parameters.extend(query_parameters(route));
-    let Format { media, schema } = route.response;
+    let Format { media, schema, .. } = route.response;
     let content = match schema {
         Some(schema) => json!({media: {"schema": schema(generator)}}),
         None => json!({media: {}}),
@@ -82,7 +82,7 @@ fn operation(route: &Route, generator: &mut SchemaGenerator) -> Value {
             "default": {"$ref": "#/components/responses/Error"},
         },
     });
-    if let Some(Format { media, schema }) = route.body
+    if let Some(Format { media, schema, .. }) = route.body
         && let Value::Object(fields) = &mut operation
     {
         let schema = match schema {

@@ -92,7 +92,7 @@ impl<Q, B> ArgumentOf<Q, B> for HeaderMap {}
 impl<Q, B, T> ArgumentOf<Q, B> for Path<T> {}
 impl<Q, B> ArgumentOf<Q, B> for Query<Q> {}
 impl<Q, T> ArgumentOf<Q, content::Json<T>> for Json<T> {}
-impl<Q, T> ArgumentOf<Q, content::Json<T>> for LargeJson<T> {}
+impl<Q, T> ArgumentOf<Q, content::LargeJson<T>> for LargeJson<T> {}
 impl<Q> ArgumentOf<Q, content::Yaml> for Text {}
 impl<Q> ArgumentOf<Q, content::MergePatch> for Text {}
 impl<Q> ArgumentOf<Q, content::Tar> for Body {}

@@ -147,16 +147,15 @@ async fn receive(
     if !verifier.verify() {
         return Err(refusal(Rejection::Unsigned));
     }
-    // If the payload was too large to buffer, its repository is unknown, so refresh all of them.
-    let urls = match payload.into_bytes() {
-        None => None,
-        Some(message) => {
-            let message: Value = serde_json::from_slice(&message).map_err(|_| {
-                let hint = "set the content type of the webhook to `application/json`";
-                Failure::new(Code::BadRequest, "the payload is not JSON").hint(hint)
-            })?;
-            Some(repository_urls(&message))
+    // If the payload was too large to read, its repository is unknown, so refresh all of them.
+    let message = payload.into_bytes().map(|it| smr_model::parse_request_json::<Value>(&it));
+    let urls = match message {
+        Some(Ok(message)) => Some(repository_urls(&message)),
+        Some(Err(error)) if !error.is_data() => {
+            let hint = "set the content type of the webhook to `application/json`";
+            return Err(Failure::new(Code::BadRequest, "the payload is not JSON").hint(hint));
         }
+        Some(Err(_)) | None => None,
     };
     let mut refreshed = Vec::new();
     for view in state.control.gitops(None).await?.items {

@@ -39,7 +39,7 @@ impl Filters {
             return Ok(Self::default());
         }
         let invalid = || InvalidRequest("invalid filter".to_owned());
-        let keys = match serde_json::from_str(text) {
+        let keys = match smr_model::parse_request_json(text.as_bytes()) {
             Ok(Value::Object(keys)) => keys,
             Ok(Value::Null) => return Ok(Self::default()),
             _ => return Err(invalid()),

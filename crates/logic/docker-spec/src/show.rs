@@ -29,7 +29,7 @@ pub use self::{
     inspect::{full_command, inspect},
     list::{NODE_LABEL, list_row},
     state::{ContainerState, status_text},
-    viewer::mask_for_viewer,
+    viewer::{login_labels, mask_for_viewer},
 };
 use crate::identity::docker_id;
 

@@ -39,6 +39,7 @@ mod project_directories;
 mod reason;
 mod redact;
 mod release;
+mod request_json;
 mod route_guards;
 mod route_label;
 mod routes;
@@ -109,6 +110,7 @@ pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use reason::{Blame, Reason, ReasonCode};
 pub use redact::{MASK, OMITTED_SECRET, confidential, content_fields, hide_login, redact};
 pub use release::{Gate, GenerationStatus, Orphan, Release, ReleaseState, ReleaseStatus};
+pub use request_json::parse_request_json;
 pub use route_guards::keep_guards;
 pub use route_label::{ROUTES_LABEL, misplaced_guard, routes_in_label, show_routes_in_label};
 pub use routes::{
@@ -125,6 +127,8 @@ pub use schedule::{
 };
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
+/// Quotes a name or path for a suggested command, which users paste into a shell.
+pub use shell_words::quote as shell_word;
 pub use smr_values::{constraint, pattern};
 use smr_values::{mode, natural, quantity, suggest, text, visible};
 pub use socket_access::{
@@ -139,8 +143,8 @@ pub use troubles::{NodeTroubles, Trouble, TroubleSubject};
 pub use ulimit::{UlimitError, ulimits};
 pub use validate::{RequestBudget, is_container_name, is_host_name, validate, validate_within};
 pub use variables::{
-    is_command_label, mask_changed_variable, mask_variables, masked_values, restore_variables,
-    variable_fields,
+    is_confidential_label, is_login_label, mask_changed_variable, mask_variables, masked_values,
+    restore_variables, variable_fields,
 };
 pub use volume_copy::{CheckState, CopyState, DataSet, FailoverCheck, SetMember, VolumeCopy};
 pub use volume_data::{

@@ -47,8 +47,22 @@ pub fn mask_variables(definition: &mut Value) {
     definition.pointer_mut(LABELS_POINTER).into_iter().for_each(mask_labels);
 }
 
+/// Returns whether the value of a label is encrypted at rest and masked for viewers.
+pub fn is_confidential_label(name: &str) -> bool {
+    is_command_label(name) || is_login_label(name)
+}
+
+/// Returns whether a label holds password hashes for Traefik or Caddy.
+pub fn is_login_label(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    if name.starts_with("traefik.") {
+        return name.ends_with(".basicauth.users") || name.ends_with(".digestauth.users");
+    }
+    name.starts_with("caddy") && (name.contains("basicauth.") || name.contains("basic_auth."))
+}
+
 /// Returns whether a label gives the command of a job or a backup. A stack has no other way to do that.
-pub fn is_command_label(name: &str) -> bool {
+fn is_command_label(name: &str) -> bool {
     match name.strip_prefix("io.smr.backup") {
         Some(field) => Backup::COMMANDS.contains(&field.replace('.', "/").as_str()),
         None => {
@@ -112,7 +126,7 @@ pub fn mask_changed_variable(path: &str, value: &mut Value) {
     }
     if let Some(rest) = path.split_once('.').and_then(|(_, field)| field.strip_prefix("labels")) {
         match rest.strip_prefix('.') {
-            Some(name) if is_command_label(name) => mask(value),
+            Some(name) if is_confidential_label(name) => mask(value),
             Some(_) => {}
             None => mask_labels(value),
         }
@@ -169,8 +183,8 @@ fn mask_spec(spec: &mut Value) {
 
 fn mask_labels(labels: &mut Value) {
     let Value::Object(all) = labels else { return mask(labels) };
-    for (_, command) in all.iter_mut().filter(|(name, _)| is_command_label(name)) {
-        mask(command);
+    for (_, value) in all.iter_mut().filter(|(name, _)| is_confidential_label(name)) {
+        mask(value);
     }
 }
 
@@ -228,7 +242,8 @@ fn restore_field(field: &str, new: &mut Value, old: Option<&Value>, path: &str) 
         "configuration" | "labels" | "options" => {
             new.as_object_mut()?.iter_mut().find_map(|(name, value)| {
                 let stored = old.and_then(|old| old.get(name));
-                let is_masked = *value == MASK && (field != "labels" || is_command_label(name));
+                let is_masked =
+                    *value == MASK && (field != "labels" || is_confidential_label(name));
                 (is_masked && !replace(value, stored)).then(|| field_path(path, name))
             })
         }
@@ -331,7 +346,7 @@ impl ContainersSpec {
         let variable = |text: &String| text.split_once('=').is_some_and(|(_, value)| value == MASK);
         self.envs.iter().any(variable)
             || self.configuration.values().any(|value| value == MASK)
-            || self.labels.iter().any(|(name, value)| value == MASK && is_command_label(name))
+            || self.labels.iter().any(|(name, value)| value == MASK && is_confidential_label(name))
             || self.logging.iter().flat_map(|it| it.options.values()).any(|value| value == MASK)
             || all(&self.entrypoint)
             || all(&self.args)
@@ -464,6 +479,23 @@ mod tests {
         let mut shown = stored.clone();
         mask_variables(&mut shown);
         assert_eq!(shown.to_string().matches(MASK).count(), 4);
+        assert_eq!(restore_variables(&mut shown, Some(&stored)), None);
+        assert_eq!(shown, stored);
+    }
+
+    #[test]
+    fn a_password_hash_in_a_label_is_masked_and_restored() {
+        let labels = json!({
+            "traefik.http.middlewares.staff.basicAuth.users": "ann:hash",
+            "traefik.http.middlewares.staff.basicauth.realm": "staff",
+            "caddy_1.basic_auth.ann": "hash",
+            "caddy.basicauth": "/admin/*",
+        });
+        let stored = json!({"spec": {"labels": labels}});
+        let mut shown = stored.clone();
+        mask_variables(&mut shown);
+        assert!(!shown.to_string().contains("hash"));
+        assert_eq!(shown.to_string().matches(MASK).count(), 2);
         assert_eq!(restore_variables(&mut shown, Some(&stored)), None);
         assert_eq!(shown, stored);
     }

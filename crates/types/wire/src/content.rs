@@ -11,6 +11,9 @@ pub const NDJSON: &str = "application/x-ndjson";
 /// bytes, a four-byte big-endian length and the payload, as the Docker API has them.
 pub const MULTIPLEXED: &str = "application/vnd.docker.multiplexed-stream";
 
+/// The maximum size of a request body that contains neither definitions nor files.
+pub const SMALL_BODY_BYTES: usize = 1 << 20;
+
 /// A function that generates the schema of a type.
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
@@ -21,6 +24,8 @@ pub struct Format {
     pub media: &'static str,
     /// The schema, if the body is typed JSON.
     pub schema: Option<SchemaOf>,
+    /// Whether a request may be larger than [`SMALL_BODY_BYTES`].
+    pub is_large: bool,
 }
 
 /// A type that stands for a format.
@@ -48,8 +53,19 @@ impl<C: Content> OptionalContent for C {
 pub struct Json<T>(PhantomData<T>);
 
 impl<T: JsonSchema> Content for Json<T> {
-    const FORMAT: Format =
-        Format { media: "application/json", schema: Some(SchemaGenerator::subschema_for::<T>) };
+    const FORMAT: Format = Format {
+        media: "application/json",
+        schema: Some(SchemaGenerator::subschema_for::<T>),
+        is_large: false,
+    };
+}
+
+/// One JSON document of type `T` that contains definitions.
+#[derive(Debug)]
+pub struct LargeJson<T>(PhantomData<T>);
+
+impl<T: JsonSchema> Content for LargeJson<T> {
+    const FORMAT: Format = Format { is_large: true, ..<Json<T> as Content>::FORMAT };
 }
 
 /// A stream of JSON documents of type `T`, one per line.
@@ -58,7 +74,7 @@ pub struct Lines<T>(PhantomData<T>);
 
 impl<T: JsonSchema> Content for Lines<T> {
     const FORMAT: Format =
-        Format { media: NDJSON, schema: Some(SchemaGenerator::subschema_for::<T>) };
+        Format { media: NDJSON, schema: Some(SchemaGenerator::subschema_for::<T>), is_large: true };
 }
 
 macro_rules! untyped_formats {
@@ -68,7 +84,7 @@ macro_rules! untyped_formats {
         pub struct $name;
 
         impl Content for $name {
-            const FORMAT: Format = Format { media: $media, schema: None };
+            const FORMAT: Format = Format { media: $media, schema: None, is_large: true };
         }
     )*};
 }

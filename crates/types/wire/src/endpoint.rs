@@ -207,4 +207,12 @@ mod tests {
     fn a_new_route_does_not_claim_to_be_in_every_release() {
         assert_eq!(ALL.iter().filter(|route| route.since == Feature::Base).count(), 50);
     }
+
+    #[test]
+    fn no_route_for_viewers_or_join_tokens_takes_a_large_body() {
+        for route in ALL.iter().filter(|it| it.access.allows("viewer") || it.access.allows("join"))
+        {
+            assert!(route.body.is_none_or(|body| !body.is_large), "{}", route.name);
+        }
+    }
 }

@@ -9,7 +9,7 @@ use smr_model::ObjectKey;
 
 #[allow(clippy::wildcard_imports, reason = "the rows name nearly every type of this crate")]
 use crate::{
-    content::{Binary, Frames, Json, Lines, MergePatch, Tar, Text, Yaml},
+    content::{Binary, Frames, Json, LargeJson, Lines, MergePatch, Tar, Text, Yaml},
     endpoint::endpoints,
     *,
 };
@@ -25,7 +25,7 @@ endpoints! {
     /// Apply packs from registries, subject to the cluster's signature policy.
     APPLY_PACKS: Post "/api/v1/apply/packs",
         access: Operator, since: EncryptedVariables, stale: false, timeout: true,
-        query: ApplyQuery, body: Json<PackApply>, response: Json<ApplyResponse>;
+        query: ApplyQuery, body: LargeJson<PackApply>, response: Json<ApplyResponse>;
 
     /// Delete the objects defined in YAML or JSON documents.
     REMOVE: Post "/api/v1/remove",
@@ -62,7 +62,7 @@ endpoints! {
     /// Begin to replace the containers of a Compose project or of Swarm services with replicas.
     TAKE_OVER: Post "/api/v1/take-overs",
         access: AdminOrNode, since: TakeOver, stale: false, timeout: true,
-        query: ApplyQuery, body: Json<TakeOverRequest>, response: Json<TakeOverView>;
+        query: ApplyQuery, body: LargeJson<TakeOverRequest>, response: Json<TakeOverView>;
 
     /// Get the progress of a take-over.
     GET_TAKE_OVER: Get "/api/v1/take-overs/{name}",
@@ -77,7 +77,7 @@ endpoints! {
     /// Renew or end the lease of a take-over on the node of its old containers, which undoes it when the lease expires.
     RENEW_TAKE_OVER_LEASE: Post "/api/v1/take-over-leases",
         access: Node, since: TakeOver, stale: false, timeout: true,
-        query: (), body: Json<TakeOverLease>, response: Json<TakeOverLeaseState>;
+        query: (), body: LargeJson<TakeOverLease>, response: Json<TakeOverLeaseState>;
 
     // Replicas, events and watches
 

@@ -392,6 +392,23 @@ async fn removing_the_file_of_a_failed_release_removes_its_orphans_too() {
     assert!(!project.exists("web") && !project.exists("site"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_or_replica_that_a_wait_names_twice_is_answered_once() {
+    let project = Project::new().await;
+    project.ship(&with_step("web", "1", ""), ReleaseState::Ready).await;
+    project.ship(&with_step("site", "bad", ""), ReleaseState::Failed).await;
+
+    let release = smr_wire::AppliedRelease::new("g", &project.release());
+    let request = VerdictRequest {
+        releases: vec![release.clone(); 2],
+        replicas: vec![ReplicaKey::new("g", "web", 1); 2],
+        ..VerdictRequest::default()
+    };
+    let answer = project.it.control.verdicts(&request).await.unwrap();
+    assert!(!release.orphans.is_empty());
+    assert_eq!((answer.orphans, answer.items.len()), (release.orphans, 1));
+}
+
 /// Two users apply at once, some steps fail, and the leader is replaced at random moments.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_applies_end_as_one_of_them_and_release_no_code_of_a_failed_step() {

@@ -432,6 +432,8 @@ async fn a_node_signs_in_by_link_and_enforces_the_users_role() {
     let refused = http.delete(&api).bearer_auth("token").send().await.unwrap();
     assert_eq!(refused.status(), 403);
     assert!(refused.text().await.unwrap().contains("signed in as `viewer`"));
+    let large = http.get(&api).bearer_auth("token").body(vec![b' '; (1 << 20) + 1]);
+    assert_eq!(status(large).await, 413, "a viewer has nothing large to send");
     let requests = node.cluster.requests();
     assert!(
         requests.contains(&"GET /api/v1/objects/containers/shop/web".to_owned()),

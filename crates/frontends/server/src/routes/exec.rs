@@ -67,7 +67,7 @@ async fn open(
     request: Request,
     container: Container,
 ) -> Result<Response, Failure> {
-    let command: Result<Vec<String>, _> = serde_json::from_str(&query.command);
+    let command: Result<Vec<String>, _> = smr_model::parse_request_json(query.command.as_bytes());
     if !command.is_ok_and(|command| !command.is_empty()) {
         let message = "parameter `command` must be a JSON array of at least one string";
         return Err(Failure::new(Code::BadRequest, message).hint("use `[\"ls\", \"-l\"]`"));

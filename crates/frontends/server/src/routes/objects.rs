@@ -127,9 +127,13 @@ pub(super) async fn patch(
     Text(body): Text,
 ) -> Result<Json<ApplyResponse>, Failure> {
     let key = path.key(query.prefix)?;
-    let patch = serde_json::from_str(&body).map_err(|error| {
-        let at = format!("line {}, column {}", error.line(), error.column());
-        Failure::new(Code::BadRequest, format!("the patch is not JSON ({at})"))
+    let patch = smr_model::parse_request_json(body.as_bytes()).map_err(|error| {
+        let message = if error.is_data() {
+            format!("the patch is too large: {error}")
+        } else {
+            format!("the patch is not JSON (line {}, column {})", error.line(), error.column())
+        };
+        Failure::new(Code::BadRequest, message)
             .hint("send a JSON merge patch such as `{\"spec\": {\"replicas\": 2}}`")
     })?;
     let patched = api.control.patch(&key, &patch, query.dry_run, &caller.actor()).await?;
@@ -153,7 +157,7 @@ pub(super) async fn delete(
 
 pub(super) async fn verdicts(
     State(api): State<Api>,
-    LargeJson(request): LargeJson<VerdictRequest>,
+    Json(request): Json<VerdictRequest>,
 ) -> Result<Json<VerdictList>, Failure> {
     Ok(Json(api.control.verdicts(&request).await?))
 }

@@ -334,3 +334,26 @@ async fn the_running_binary_is_downloaded_whole_and_overwrites_nothing() {
     let is_equal = std::fs::read(&file).unwrap() == std::fs::read("/proc/self/exe").unwrap();
     assert!(is_equal);
 }
+
+#[tokio::test]
+async fn every_route_stops_reading_a_list_at_its_limit() {
+    let lab = lab().await;
+    // It is unfinished, which a parser that read on would report.
+    let list = format!("[{}", "{},".repeat(110_000));
+    let yaml = format!("packs:\n{}[", "- a\n".repeat(110_000));
+
+    for route in smr_wire::endpoints::ALL {
+        let Some(format) = route.body.filter(|_| route.access.allows("admin")) else { continue };
+        let body = match format.media {
+            "application/yaml" => yaml.clone(),
+            media if media.ends_with("json") => list.clone(),
+            _ => continue,
+        };
+        let path = route.path.replace("{kind}", "secret").replace(['{', '}'], "");
+        let request =
+            lab.client(Role::Admin).request(route.method.as_str().parse().unwrap(), lab.url(&path));
+
+        let answer = request.body(body).send().await.unwrap().text().await.unwrap();
+        assert!(answer.contains("has more than"), "{path}: {answer:.300}");
+    }
+}

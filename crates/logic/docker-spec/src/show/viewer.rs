@@ -4,7 +4,7 @@
 //! Masking by key therefore hides a value in every response that has it, including those of new routes.
 
 use serde_json::Value;
-use smr_model::{MASK, is_command_label};
+use smr_model::{MASK, is_confidential_label, is_login_label};
 
 /// Clients decode the content of a config, and fail on anything but base64.
 const MASK_IN_BASE64: &str = "KioqKioq";
@@ -12,6 +12,25 @@ const MASK_IN_BASE64: &str = "KioqKioq";
 /// Masks variables, commands, the output of health checks, configs, and the options of logs and volumes.
 pub fn mask_for_viewer(response: &mut Value) {
     mask_below("", response);
+}
+
+/// Returns the values of the labels in a response that hold password hashes. [`mask_for_viewer`] leaves
+/// them, because a proxy that reads its configuration as a viewer needs them.
+pub fn login_labels(response: &mut Value) -> Vec<&mut Value> {
+    match response {
+        Value::Array(items) => items.iter_mut().flat_map(login_labels).collect(),
+        Value::Object(fields) => {
+            let found = fields.iter_mut().flat_map(|(name, value)| {
+                if value.is_string() && is_login_label(name) {
+                    vec![value]
+                } else {
+                    login_labels(value)
+                }
+            });
+            found.collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 fn mask_below(parent: &str, value: &mut Value) {
@@ -25,7 +44,8 @@ fn mask_below(parent: &str, value: &mut Value) {
     for (key, value) in fields {
         match (key.as_str(), value) {
             ("Labels", Value::Object(labels)) => {
-                for (_, command) in labels.iter_mut().filter(|(name, _)| is_command_label(name)) {
+                let is_command = |name: &str| is_confidential_label(name) && !is_login_label(name);
+                for (_, command) in labels.iter_mut().filter(|(name, _)| is_command(name)) {
                     mask(command);
                 }
             }

@@ -17,6 +17,10 @@ use crate::visible::invisible_char_name;
 const MAX_DEPTH: usize = 64;
 /// Memory budget for expanding anchors and aliases, in bytes, on top of four times the input size.
 const ALIAS_BUDGET: usize = 4 << 20;
+/// The maximum number of entries in one list or mapping. An entry takes far more memory than text.
+const MAX_ENTRIES: usize = 100_000;
+/// The maximum number of keys and values in all documents together.
+const MAX_NODES: usize = 1_000_000;
 
 /// A non-empty document.
 pub(super) struct Loaded {
@@ -36,6 +40,7 @@ pub(super) fn load(text: &str, report: &mut Reporter) -> Vec<Loaded> {
         stack: Vec::new(),
         anchors: BTreeMap::new(),
         budget: ALIAS_BUDGET + 4 * text.len(),
+        nodes: 0,
         root: None,
     };
     let mut documents = Vec::new();
@@ -104,6 +109,8 @@ struct Loader<'a> {
     stack: Vec<Frame>,
     anchors: BTreeMap<usize, Node>,
     budget: usize,
+    /// The number of keys and values so far.
+    nodes: usize,
     root: Option<Node>,
 }
 
@@ -216,8 +223,28 @@ impl Loader<'_> {
         Ok(())
     }
 
+    /// Counts a node that is about to be attached to its parent.
+    fn count(&mut self, node: &Node) -> Result<(), SyntaxError> {
+        self.nodes += 1;
+        let siblings = self.stack.last().map_or(0, |frame| match &frame.inner {
+            Inner::List(items) => items.len(),
+            Inner::Map(map) => map.entries.len(),
+        });
+
+        let message = if siblings >= MAX_ENTRIES {
+            format!("a list or mapping has more than {MAX_ENTRIES} entries")
+        } else if self.nodes > MAX_NODES {
+            format!("the documents have more than {MAX_NODES} keys and values")
+        } else {
+            return Ok(());
+        };
+        let hint = "apply less at a time".to_owned();
+        Err(SyntaxError { position: node.position, message, hint })
+    }
+
     /// Attaches a completed node to its parent.
     fn complete(&mut self, node: Node, anchor: usize) -> Result<(), SyntaxError> {
+        self.count(&node)?;
         if anchor != 0 {
             self.charge_budget(&node)?;
             self.anchors.insert(anchor, node.clone());
