@@ -101,8 +101,9 @@ impl Control {
                 if let (Some(_), Some(node)) = (listed, names.get(node)) {
                     let source = &volume.source;
                     let message = format!(
-                        "{node} also has a volume `{source}`; if it holds the data, run `smrctl volume place {source} \
-                         {node}` to use it"
+                        "{node} also has a volume `{source}`; if it holds the data, run `smrctl volume place {} \
+                         {node}` to use it",
+                        smr_model::shell_word(source)
                     );
                     warnings.push(Warning { message });
                 }

@@ -173,12 +173,13 @@ fn empty_start(key: &ReplicaKey, new: &LocatedVolume, old: &LocatedVolume) -> Ac
     let message = format!(
         "its image declares a volume at `{}`, which would start empty, while its data is in `{}` at `{}`; use the \
          previous image and mounts, or mount a named volume at `{0}`. To start empty, which deletes nothing: `smrctl \
-         volume forget {}/{} --volume {1}`",
+         volume forget {}/{} --volume {}`",
         new.mount_point,
         old.source,
         old.mount_point,
         key.group,
         key.generated_name(),
+        smr_model::shell_word(&old.source),
     );
     ActionError { kind: ActionErrorKind::Refused, code: ReasonCode::EmptyStart, message }
 }

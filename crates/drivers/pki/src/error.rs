@@ -189,9 +189,10 @@ impl PkiError {
                 io::ErrorKind::StorageFull => Some("free space on that disk".to_owned()),
                 _ => None,
             },
-            Self::OpenToOthers { path, .. } => {
-                Some(format!("run `chmod 600 {}` as its owner", path.display()))
-            }
+            Self::OpenToOthers { path, .. } => Some(format!(
+                "run `chmod 600 {}` as its owner",
+                smr_model::shell_word(&path.to_string_lossy())
+            )),
             Self::Incomplete { missing, .. } => {
                 Some(format!("restore `{}` from a backup of this node", missing.display()))
             }

@@ -36,7 +36,7 @@ pub fn script(settings: &Settings, shell: Shell) -> Outcome {
     let completer: &dyn EnvCompleter = match shell {
         Shell::Bash => {
             let script = BASH_SCRIPT.replace("NAME", name).replace("PROGRAM", name);
-            settings.printer.text(&script)?;
+            settings.printer.bytes(script.as_bytes())?;
             return Ok(DONE);
         }
         Shell::Zsh => &Zsh,

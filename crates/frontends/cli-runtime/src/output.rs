@@ -38,8 +38,8 @@ pub fn pairs(map: &BTreeMap<String, String>) -> String {
     text
 }
 
-/// Writes to standard error, for use before the settings exist.
+/// Prints text to standard error with its control characters escaped, also before the settings exist.
 pub fn write_stderr(text: &str) {
     let mut err = std::io::stderr().lock();
-    let _ = err.write_all(text.as_bytes()).and_then(|()| err.flush());
+    let _ = err.write_all(printer::escape_controls(text).as_bytes()).and_then(|()| err.flush());
 }

@@ -14,7 +14,7 @@ const MAX_INPUT_BYTES: u64 = 1 << 20;
 
 /// Asks for confirmation on standard error. Any answer other than yes aborts.
 pub fn confirm(printer: Printer, question: &str) -> Result<(), Error> {
-    printer.error_bytes(format!("{question} [y/n] ").as_bytes());
+    printer.error_text(&format!("{question} [y/n] "));
     let mut line = String::new();
     let read = io::stdin().lock().read_line(&mut line);
     read.map_err(|source| Error::Terminal { what: "standard input", source })?;

@@ -43,7 +43,7 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
     };
     let texts: Vec<String> = loaded.sources.iter().map(text).collect();
     let Some(dir) = args.output else {
-        settings.printer.text(&texts.join("---\n"))?;
+        settings.printer.bytes(texts.join("---\n").as_bytes())?;
         return Ok(DONE);
     };
     let mut files: BTreeMap<String, String> = BTreeMap::new();

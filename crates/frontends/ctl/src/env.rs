@@ -48,7 +48,7 @@ pub(crate) fn run(settings: &Settings, args: &EnvArgs) -> Outcome {
         }
         variables::point_at(&host, certificates, &variable)
     };
-    settings.printer.text(&variables::script(&changes, shell(args.shell)))?;
+    settings.printer.bytes(variables::script(&changes, shell(args.shell)).as_bytes())?;
     if settings.printer.is_terminal() {
         settings.printer.note("note: these take effect with `eval $(smrctl env ...)`");
     }
@@ -73,7 +73,7 @@ pub fn print_machine_variables(
     };
     changes.push(("DOCKER_MACHINE_NAME".to_owned(), name.map(str::to_owned)));
     let shell = shell(chosen);
-    settings.printer.text(&variables::script(&changes, shell))?;
+    settings.printer.bytes(variables::script(&changes, shell).as_bytes())?;
     if settings.printer.is_terminal() {
         let command = format!("smrctl machine env {}", name.unwrap_or("--unset"));
         settings.printer.note(match shell {

@@ -50,7 +50,7 @@ pub(crate) async fn replicas(
     let redraw = settings.printer.is_terminal() && matches!(output, Output::Table | Output::Wide);
     loop {
         if redraw {
-            settings.printer.text(CLEAR_SCREEN)?;
+            settings.printer.bytes(CLEAR_SCREEN.as_bytes())?;
         }
         show(settings, &client, only, output).await?;
         if !redraw {

@@ -118,11 +118,11 @@ fn print(
             Ok(())
         }
     };
-    printer.line(if report.problems.is_empty() {
-        "No problems.".to_owned()
+    if report.problems.is_empty() {
+        printer.line("No problems.")?;
     } else {
-        printer.alarming(&format!("{}:", count(report.problems.len(), "problem")))
-    })?;
+        printer.alarm(&format!("{}:", count(report.problems.len(), "problem")))?;
+    }
     for Problem { object, short_name, state, reason, help, since } in
         report.problems.iter().take(limit)
     {

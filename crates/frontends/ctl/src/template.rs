@@ -39,6 +39,6 @@ pub(crate) async fn run(settings: &Settings, args: TemplateArgs) -> Outcome {
     if !found {
         return Err(source::no_definitions(&args.source.sources));
     }
-    settings.printer.text(&text)?;
+    settings.printer.bytes(text.as_bytes())?;
     Ok(DONE)
 }

@@ -146,7 +146,7 @@ fn add_many(
 ) -> Vec<String> {
     let failed = Mutex::new(Vec::new());
     let report = |name: &str, err: Error| {
-        settings.printer.error_bytes(format!("{name}: {}", err.report()).as_bytes());
+        settings.printer.error_text(&format!("{name}: {}", err.report()));
         failed.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_owned());
     };
     // `ssh` and `sudo` may prompt the user, so log in to the hosts one at a time before the

@@ -214,7 +214,7 @@ pub(crate) fn start(settings: &Settings, args: &MachineNames) -> Outcome {
     }
     let last = failures.pop();
     for err in failures {
-        settings.printer.error_bytes(err.report().as_bytes());
+        settings.printer.error_text(&err.report());
     }
     last.map_or(Ok(DONE), Err)
 }

@@ -348,10 +348,10 @@ impl Failure {
             Self::LoadIgnoredError(error) => format!("`psql` lacks `ON_ERROR_STOP`, and has passed over this: {}", error.masked(mask)),
             Self::Locked(holder) => format!("waiting up to 10 minutes for a lock, which a restore with `--no-save` does not need: {}", holder.masked(mask)),
             Self::NotInDump(replica, source) => {
-                format!("no file was changed, because `{source}` is lost, and the dump has none of its files; bring those back, or give them up with `smrctl volume forget {}/{} --volume {}`", replica.group, replica.generated_name(), crate::problems::quoted(source))
+                format!("no file was changed, because `{source}` is lost, and the dump has none of its files; bring those back, or give them up with `smrctl volume forget {}/{} --volume {}`", replica.group, replica.generated_name(), smr_model::shell_word(source))
             }
             Self::MaybeNotInDump(replica, source) => {
-                format!("no file was changed, because `{source}` is lost, and a load in place or with `--online` cannot tell whether the dump has its files; to load it anyway, run `smrctl volume forget {}/{} --volume {}`, and restore again", replica.group, replica.generated_name(), crate::problems::quoted(source))
+                format!("no file was changed, because `{source}` is lost, and a load in place or with `--online` cannot tell whether the dump has its files; to load it anyway, run `smrctl volume forget {}/{} --volume {}`, and restore again", replica.group, replica.generated_name(), smr_model::shell_word(source))
             }
             Self::LeftIncomplete(cause) => {
                 format!("{}. The replica waits for another restore, or for `smrctl volume place` with a copy from `smrctl volume ls`", cause.describe(mask))

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use smr_keyspace::{LOCATIONS, MEMBERS, VOLUME_DATA};
 use smr_model::{
     Absence, CopyState, LocatedVolume, Reason, ReasonCode, ReplicaKey, Task, VolumeData,
-    docker_names::is_container_key,
+    docker_names::is_container_key, shell_word,
 };
 use smr_reconcile::{displaced_volumes, is_mounted_by};
 
@@ -37,7 +37,7 @@ struct Notice {
 }
 
 fn notice(source: &str, node: &str, data: &VolumeData) -> Option<Notice> {
-    let place = format!("smrctl volume place {} {node}", quoted(source));
+    let place = format!("smrctl volume place {} {node}", shell_word(source));
     let notice = |state, since, code, message: String| {
         Some(Notice { state, since, reason: Reason::new(code, message) })
     };
@@ -137,7 +137,7 @@ impl Plan<'_> {
             empty.mount_point,
             data.source,
             data.mount_point,
-            quoted(&data.source),
+            shell_word(&data.source),
         );
 
         DataProblem {
@@ -165,7 +165,8 @@ impl Plan<'_> {
             };
             let source = volume.source;
             let node = self.node_name(stored.node);
-            let place = |node: &str| format!("`smrctl volume place {} {node}`", quoted(&source));
+            let place =
+                |node: &str| format!("`smrctl volume place {} {node}`", shell_word(&source));
             let others =
                 diverged.iter().filter(|it| it.first == stored.first && it.node != stored.node);
             let newer =
@@ -206,7 +207,7 @@ impl Plan<'_> {
         data: &VolumeData,
     ) -> Result<Reason> {
         let name = self.node_name(node);
-        let place = format!("`smrctl volume place {} {name}`", quoted(source));
+        let place = format!("`smrctl volume place {} {name}`", shell_word(source));
         let holders = self.holders(node, source)?;
         // A replica that only reads the volume has no record for these commands to act on.
         let holder = holders
@@ -221,7 +222,7 @@ impl Plan<'_> {
                     "`smrctl volume forget {}/{} --volume {}`",
                     key.group,
                     key.generated_name(),
-                    quoted(source)
+                    shell_word(source)
                 )
             },
         );
@@ -270,7 +271,7 @@ impl Plan<'_> {
                 }
                 return Ok(Some(format!(
                     "If that machine still has the data, join it again and run `smrctl volume place {} NODE`. {}",
-                    quoted(&volume.source),
+                    shell_word(&volume.source),
                     ways.unwrap_or_default()
                 )));
             }
@@ -286,7 +287,7 @@ impl Plan<'_> {
         let Some(Task::Restore { from, snapshot, .. }) = last.map(|it| it.task) else {
             return Ok(None);
         };
-        let from = if from.is_empty() { from } else { format!(" --from {from}") };
+        let from = if from.is_empty() { from } else { format!(" --from {}", shell_word(&from)) };
         let name = format!("{}/{}", replica.group, replica.generated_name());
         Ok(Some(format!(
             "To repeat it: `smrctl volume restore {name}{from} --snapshot {snapshot}`"
@@ -312,7 +313,7 @@ impl Plan<'_> {
                 ),
                 _ => format!(
                     "A copy from {as_of:.0} is on {node}: `smrctl volume place {} {node}`.",
-                    quoted(source)
+                    shell_word(source)
                 ),
             });
         }
@@ -325,8 +326,11 @@ impl Plan<'_> {
             options += " --node NODE";
         }
         if let Some(series) = own.or_else(|| data.series.values().max_by_key(|it| it.last)) {
-            let from =
-                if own.is_some() { String::new() } else { format!(" --from {}", series.path) };
+            let from = if own.is_some() {
+                String::new()
+            } else {
+                format!(" --from {}", shell_word(&series.path))
+            };
             // Without it, a restore is refused where the target has several series.
             let snapshot = match series.last_id.as_str() {
                 "" => String::new(),
@@ -363,14 +367,5 @@ impl Plan<'_> {
             }
         }
         Ok(intact)
-    }
-}
-
-/// Returns a name or path as one word of a shell, because users paste these commands.
-pub(crate) fn quoted(source: &str) -> String {
-    if source.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte)) {
-        source.to_owned()
-    } else {
-        format!("'{}'", source.replace('\'', r"'\''"))
     }
 }

@@ -499,8 +499,10 @@ fn explain(volume: &str, found: &VolumeLocation, nodes: &[VolumeNode]) -> Reason
         let more = if ids.len() > 5 { ", ..." } else { "" };
         format!("{}{more}", names.join(", "))
     };
-    let command =
-        format!("run `smrctl volume place {volume} NODE` to specify which node has the data");
+    let command = format!(
+        "run `smrctl volume place {} NODE` to specify which node has the data",
+        smr_model::shell_word(volume)
+    );
     let (code, message) = match found {
         VolumeLocation::Several(nodes) => {
             let message =

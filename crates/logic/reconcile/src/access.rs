@@ -204,9 +204,10 @@ impl Cause {
                 format!(
                     "`{source}` on this node is only a copy ({}) of the data of {}; \
                      `smrctl volume ls` shows where that is, and whether this is its last copy; \
-                     `smrctl volume place {source} {node}` makes it the data",
+                     `smrctl volume place {} {node}` makes it the data",
                     state.as_str(),
-                    of.generated_name()
+                    of.generated_name(),
+                    smr_model::shell_word(source)
                 ),
             ),
             Self::TakingOver(None) => {

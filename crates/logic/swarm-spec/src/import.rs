@@ -18,7 +18,7 @@ use smr_model::{
     Definition, Kind, ObjectKey, Spec,
     annotations::{DOCKER_REQUEST, KEEPS_VOLUMES},
     docker_names::{GROUP, network_key, swarm_id},
-    is_anonymous_volume,
+    is_anonymous_volume, shell_word,
     spec::NetworkRef,
     spec::{ENCRYPTED_OPTION, MTU_OPTION},
     to_yaml,
@@ -143,10 +143,12 @@ pub fn convert(swarm: &Swarm) -> Imported {
     let mut imported = Imported::default();
     for node in &swarm.nodes {
         let labels = string_map(&node["Spec"]["Labels"]);
-        let labels: Vec<String> =
-            labels.iter().map(|(key, value)| quoted(&format!("{key}={value}"))).collect();
+        let labels: Vec<String> = labels
+            .iter()
+            .map(|(key, value)| format!("{}={}", shell_word(key), shell_word(value)))
+            .collect();
         if !labels.is_empty() {
-            let (name, labels) = (quoted(&node_name(node)), labels.join(" "));
+            let (name, labels) = (shell_word(&node_name(node)).into_owned(), labels.join(" "));
             imported.notes.push(format!("label the node: smrctl node label {name} {labels}"));
         }
     }
@@ -218,9 +220,9 @@ impl Imported {
             let Some(value) = swarm.secret_values.get(id) else {
                 let labels = string_map(&spec["Labels"]);
                 let label =
-                    |(key, value)| format!("--label {} ", quoted(&format!("{key}={value}")));
+                    |(key, value)| format!("--label {}={} ", shell_word(key), shell_word(value));
                 let labels: Vec<String> = labels.iter().map(label).collect();
-                let (labels, name) = (labels.concat(), quoted(text(&spec["Name"])));
+                let (labels, name) = (labels.concat(), shell_word(text(&spec["Name"])));
                 return Ok(vec![format!(
                     "Swarm does not return its value; create it in the cluster: \
                      docker secret create {labels}{name} FILE"
@@ -312,12 +314,6 @@ fn docker_id(key: &str) -> String {
     let digits =
         (0..3).flat_map(digits).filter_map(|byte| char::from_digit(u32::from(byte % 16), 16));
     digits.take(64).collect()
-}
-
-/// Quotes a word for a shell, if necessary.
-fn quoted(word: &str) -> String {
-    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "._-=/:".contains(c));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 /// Returns whether an id is safe to use in a path.

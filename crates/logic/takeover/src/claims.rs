@@ -119,6 +119,9 @@ fn check_project(project: &str, nodes: &[NodeNeighbours], findings: &mut Finding
     let Some((node, neighbour)) = running.first().or(all.first()) else { return };
 
     let place = match &neighbour.creator {
+        Creator::Compose { directory, .. } if directory.is_empty() => {
+            format!("Docker Compose on `{node}`")
+        }
         Creator::Compose { directory, .. } => format!("Docker Compose on `{node}`, in {directory}"),
         _ => format!("Docker Swarm on `{node}`"),
     };

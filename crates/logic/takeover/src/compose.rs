@@ -105,9 +105,12 @@ impl<'a> ComposeProject<'a> {
         };
         let mut plan = Plan { record, ..Plan::default() };
 
-        if let Some(Creator::Compose { directory, .. }) =
-            self.containers().next().map(|it| &it.creator)
-        {
+        // The container of a hook names no directory.
+        let directory = self.containers().find_map(|it| match &it.creator {
+            Creator::Compose { directory, .. } => Some(directory).filter(|it| !it.is_empty()),
+            _ => None,
+        });
+        if let Some(directory) = directory {
             plan.lines.push(format!(
                 "`{}` runs with Compose on `{}`, in {directory}",
                 self.name, self.node.node

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{
     COMPOSE_PROJECT_LABEL, Protocol, PublishedPort, STACK_LABEL, full_image_name, is_system_path,
-    project_group,
+    project_group, shell_word, visible::escape_invisible,
 };
 
 /// A container of Compose, Swarm or `docker run` on a node's engine.
@@ -44,7 +44,7 @@ pub enum Creator {
     Compose {
         /// The project's name.
         project: String,
-        /// The service's name; empty for a container of `docker compose run`.
+        /// The service's name; empty for a container of `docker compose run` or of a hook.
         service: String,
         /// The project's directory on the machine that ran Compose.
         directory: String,
@@ -86,6 +86,13 @@ fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
+/// Returns whether Compose or Swarm may have given this name to a project, stack or service.
+fn is_tool_name(name: &str) -> bool {
+    !name.is_empty()
+        && !name.starts_with('-')
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || matches!(it, '_' | '.' | '-'))
+}
+
 fn repository(image: &str) -> String {
     let name = full_image_name(image);
     name.rsplit_once(':').map_or(&*name, |(repository, _)| repository).to_owned()
@@ -113,23 +120,32 @@ impl NeighbourMount {
 }
 
 impl Creator {
+    /// A container also has the labels of its image, so their author may be a stranger.
     fn from_labels(labels: &Value) -> Self {
         let label = |name: &str| text(&labels[name]);
 
         if let Some(service) = labels["com.docker.swarm.service.name"].as_str() {
-            return Self::Swarm { stack: label(STACK_LABEL), service: service.to_owned() };
+            let stack = label(STACK_LABEL);
+            let is_valid = is_tool_name(service) && (stack.is_empty() || is_tool_name(&stack));
+            let service = service.to_owned();
+            return if is_valid { Self::Swarm { stack, service } } else { Self::Other };
         }
 
-        // An image that Compose has built passes the project's label on to any container.
+        // An image that Compose has built passes the project's label on to any container, but not these two.
         let one_off = label("com.docker.compose.oneoff");
-        if label(COMPOSE_PROJECT_LABEL).is_empty() || one_off.is_empty() {
+        let is_hook = !label("com.docker.compose.hook").is_empty();
+        let project = label(COMPOSE_PROJECT_LABEL);
+        if !is_tool_name(&project) || (one_off.is_empty() && !is_hook) {
             return Self::Other;
         }
-        let is_one_off = one_off.eq_ignore_ascii_case("true");
+
+        let is_service = !is_hook && !one_off.eq_ignore_ascii_case("true");
+        let service = if is_service { label("com.docker.compose.service") } else { String::new() };
+        let directory = label("com.docker.compose.project.working_dir");
         Self::Compose {
-            project: label(COMPOSE_PROJECT_LABEL),
-            service: if is_one_off { String::new() } else { label("com.docker.compose.service") },
-            directory: label("com.docker.compose.project.working_dir"),
+            project,
+            service: escape_invisible(&service),
+            directory: escape_invisible(&directory),
         }
     }
 
@@ -150,6 +166,7 @@ impl Creator {
                 Some("smrctl import swarm moved --take-over".to_owned())
             }
             Self::Swarm { stack, .. } => {
+                let stack = shell_word(stack);
                 Some(format!("smrctl import swarm {stack} --stack {stack} --take-over"))
             }
             Self::Other => None,
@@ -243,7 +260,7 @@ impl Neighbour {
     pub fn way_out(&self) -> String {
         match self.creator.take_over_command() {
             Some(command) => format!("move that into the cluster with `{command}`, or stop it"),
-            None => format!("stop it with `docker stop {}` on that node", self.name),
+            None => format!("stop it with `docker stop {}` on that node", shell_word(&self.name)),
         }
     }
 }
@@ -295,6 +312,33 @@ mod tests {
                 "a task of the Swarm service `shop_db`"
             ]
         );
+    }
+
+    #[test]
+    fn a_label_adds_nothing_to_a_command_or_a_message() {
+        let stack = "x; touch injected";
+        let labels = json!({"com.docker.swarm.service.name": "s", STACK_LABEL: stack});
+        assert_eq!(Creator::from_labels(&labels), Creator::Other);
+        let labels = json!({COMPOSE_PROJECT_LABEL: stack, "com.docker.compose.oneoff": "False"});
+        assert_eq!(Creator::from_labels(&labels), Creator::Other);
+
+        // Another node may report any text.
+        let reported = Creator::Swarm { stack: stack.to_owned(), service: "s".to_owned() };
+        let words = shell_words::split(&reported.take_over_command().unwrap()).unwrap();
+        assert_eq!(words[3..], [stack, "--stack", stack, "--take-over"]);
+
+        let labels = json!({COMPOSE_PROJECT_LABEL: "shop", "com.docker.compose.oneoff": "False",
+            "com.docker.compose.project.working_dir": "/srv\nhint: run this"});
+        let Creator::Compose { directory, .. } = Creator::from_labels(&labels) else { panic!() };
+        assert_eq!(directory, r"/srv\nhint: run this");
+    }
+
+    #[test]
+    fn the_container_of_a_failed_hook_belongs_to_its_project_and_is_no_service() {
+        let labels = json!({COMPOSE_PROJECT_LABEL: "shop", "com.docker.compose.service": "web",
+            "com.docker.compose.hook": "pre_start"});
+        let (project, service, directory) = ("shop".to_owned(), String::new(), String::new());
+        assert_eq!(Creator::from_labels(&labels), Creator::Compose { project, service, directory });
     }
 
     #[test]

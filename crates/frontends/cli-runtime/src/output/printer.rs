@@ -1,7 +1,11 @@
 //! Writing to standard output and standard error. A broken pipe ends the command silently.
+//!
+//! Messages quote labels, names and the answers of other programs, and a terminal obeys the escape sequences
+//! in those. All text is therefore filtered here; only the methods that take bytes write verbatim.
 
 use std::{
-    fmt::Display,
+    borrow::Cow,
+    fmt::{Display, Write as _},
     io::{self, IsTerminal as _, Write as _},
 };
 
@@ -38,12 +42,12 @@ impl Printer {
         self.text(&format!("{line}\n"))
     }
 
-    /// Writes text to standard output verbatim.
+    /// Prints text to standard output.
     pub fn text(&self, text: &str) -> Result<(), Error> {
-        self.bytes(text.as_bytes())
+        self.bytes(escape_controls(text).as_bytes())
     }
 
-    /// Writes bytes to standard output verbatim.
+    /// Writes bytes to standard output verbatim: a file, a script, or the output of a container.
     pub fn bytes(&self, bytes: &[u8]) -> Result<(), Error> {
         let mut out = io::stdout().lock();
         out.write_all(bytes).and_then(|()| out.flush()).map_err(stdout_error)
@@ -57,7 +61,12 @@ impl Printer {
 
     /// Prints a progress or status line to standard error.
     pub fn note(&self, line: impl Display) {
-        self.error_bytes(format!("{line}\n").as_bytes());
+        self.error_text(&format!("{line}\n"));
+    }
+
+    /// Prints text to standard error.
+    pub fn error_text(&self, text: &str) {
+        super::write_stderr(text);
     }
 
     /// Prints lines to standard output.
@@ -71,17 +80,25 @@ impl Printer {
 
     /// Prints a table.
     pub fn table(&self, table: &Table) -> Result<(), Error> {
-        self.text(&table.render_within(self.colour_out, self.width()))
+        // It has colours, and filters its cells itself.
+        self.bytes(table.render_within(self.colour_out, self.width()).as_bytes())
     }
 
     /// Prints a line of prose. On a terminal it wraps between words, and further lines get `indent` spaces.
     pub fn paragraph(&self, text: &str, indent: usize) -> Result<(), Error> {
-        self.line(wrapped(text, indent, self.width().map_or(usize::MAX, usize::from)))
+        let text = escape_controls(text);
+        match self.width() {
+            Some(width) => self.line(fill(&text, indent, width.into())),
+            None => self.line(text),
+        }
     }
 
-    /// Returns a text in red, if colours are on.
-    pub fn alarming(&self, text: &str) -> String {
-        if self.colour_out { format!("\x1b[1;31m{text}\x1b[0m") } else { text.to_owned() }
+    /// Prints a line to standard output, in red if colours are on.
+    pub fn alarm(&self, text: &str) -> Result<(), Error> {
+        if !self.colour_out {
+            return self.line(text);
+        }
+        self.bytes(format!("\x1b[1;31m{}\x1b[0m\n", escape_controls(text)).as_bytes())
     }
 
     /// Returns the columns of the terminal on standard output.
@@ -106,28 +123,41 @@ impl Printer {
 
     /// Prints YAML.
     pub fn yaml(&self, value: &impl Serialize) -> Result<(), Error> {
-        self.text(&smr_model::value_to_yaml(value))
+        self.bytes(smr_model::value_to_yaml(value).as_bytes())
     }
 }
 
-/// Replaces spaces with line breaks, so that no line but one with a single word exceeds `width`.
-pub(super) fn wrapped(text: &str, indent: usize, width: usize) -> String {
-    let (mut result, mut column) = (String::new(), 0);
+/// Returns whether a terminal acts on the character instead of showing it, or reorders the text around it.
+pub(super) fn is_control(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
 
-    for (index, word) in text.split(' ').enumerate() {
-        let length = word.chars().count();
-        if column > indent && column + 1 + length > width {
-            result.push('\n');
-            result.push_str(&" ".repeat(indent));
-            column = indent;
-        } else if index > 0 {
-            result.push(' ');
-            column += 1;
-        }
-        result.push_str(word);
-        column += length;
+/// Escapes control characters other than newlines and tabs. The notation is that of JSON, which so keeps its meaning.
+pub(crate) fn escape_controls(text: &str) -> Cow<'_, str> {
+    let is_escaped = |it: char| is_control(it) && !matches!(it, '\n' | '\t');
+    if !text.contains(is_escaped) {
+        return text.into();
     }
-    result
+
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_escaped(character) {
+            let _ = write!(escaped, "\\u{:04x}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped.into()
+}
+
+/// Wraps text at spaces. A word is never split, because names are pasted into other commands.
+pub(super) fn fill(text: &str, indent: usize, width: usize) -> String {
+    let indent = " ".repeat(indent);
+    let options = textwrap::Options::new(width)
+        .subsequent_indent(&indent)
+        .break_words(false)
+        .word_splitter(textwrap::WordSplitter::NoHyphenation);
+    textwrap::fill(text, options)
 }
 
 fn stdout_error(source: io::Error) -> Error {
@@ -157,9 +187,18 @@ mod tests {
     #[test]
     fn prose_wraps_between_words_and_keeps_its_spaces() {
         assert_eq!(
-            wrapped("  one   two three-long four", 4, 12),
+            fill("  one   two three-long four", 4, 12),
             "  one   two\n    three-long\n    four"
         );
-        assert_eq!(wrapped("  one   two", 4, usize::MAX), "  one   two");
+        assert_eq!(fill("値値値 値値値", 0, 12), "値値値\n値値値");
+    }
+
+    #[test]
+    fn control_characters_are_escaped_and_json_keeps_its_meaning() {
+        let text = "a\x1b]0;title\x07\r\u{9b}\u{202e}\tü\n";
+        assert_eq!(escape_controls(text), "a\\u001b]0;title\\u0007\\u000d\\u009b\\u202e\tü\n");
+
+        let json = serde_json::to_string(text).unwrap();
+        assert_eq!(serde_json::from_str::<String>(&escape_controls(&json)).unwrap(), text);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use comfy_table::{Cell, Color, ColumnConstraint, ContentArrangement, presets};
 
-use super::printer::wrapped;
+use super::printer::{fill, is_control};
 
 /// Maximum cell length. Longer cells are truncated.
 const MAX_CELL: usize = 60;
@@ -128,7 +128,7 @@ impl Table {
         if !omitted.is_empty() {
             let note =
                 format!("Not shown: {}. Widen the window, or add `| cat`.", omitted.join(", "));
-            text.extend([&wrapped(&note, 0, limit), "\n"]);
+            text.extend([&fill(&note, 0, limit), "\n"]);
         }
         text
     }
@@ -233,7 +233,7 @@ impl Table {
 
 /// Replaces control characters with spaces.
 fn printable(text: String) -> String {
-    if text.contains(char::is_control) { text.replace(char::is_control, " ") } else { text }
+    if text.contains(is_control) { text.replace(is_control, " ") } else { text }
 }
 
 /// Truncates to [`MAX_CELL`] characters.

@@ -69,3 +69,12 @@ fn an_application_is_removed_after_confirmation_or_kept_on_request() {
     assert!(removed.code == 0 && is_removed(), "{removed:?}");
     assert_eq!(on_terminal(&place, "y\n").code, 0);
 }
+
+#[test]
+fn an_escape_sequence_in_an_answer_does_not_reach_the_terminal() {
+    let place = Sandbox::new();
+    let _fake =
+        Fake::start(&place, |_: &Request| error(409, "conflict", "in /srv\x1b]0;title\x07"));
+    let refused = place.run(&["smrctl", "remove", "secret/shop/db"]);
+    assert!(refused.stderr.contains(r"in /srv\u001b]0;title\u0007"), "{refused:?}");
+}

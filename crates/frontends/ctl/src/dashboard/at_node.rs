@@ -35,7 +35,7 @@ pub(super) async fn link(settings: &Settings, at: &str, args: &DashboardArgs) ->
     if printer.is_terminal()
         && let Some(code) = qr_code(&url)
     {
-        printer.text(&code)?;
+        printer.bytes(code.as_bytes())?;
     }
     printer.note(format_args!(
         "the link can be used once and expires in 5 minutes; it signs a browser in as {} until {:.0}",

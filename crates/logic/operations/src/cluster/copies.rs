@@ -1,11 +1,10 @@
 //! What a user can do with a copy that is left over: delete it, or promote it to the live data.
 
 use smr_keyspace::{COPIES, LOCATIONS, VOLUMES};
-use smr_model::{CopyState, ReplicaKey, VolumeCopy};
+use smr_model::{CopyState, ReplicaKey, VolumeCopy, shell_word};
 
 use crate::{
     plan::{Plan, Result, refused},
-    problems::quoted,
     rows::{PlacedSet, StoredCopy},
     set::Extras,
 };
@@ -156,7 +155,7 @@ impl Plan<'_> {
                     "to start with that volume empty, run `smrctl volume forget {}/{} --volume {}`, which deletes nothing, and repeat this command",
                     holder.group,
                     holder.generated_name(),
-                    quoted(source)
+                    shell_word(source)
                 ),
             );
         }

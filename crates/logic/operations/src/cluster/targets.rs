@@ -80,7 +80,8 @@ impl Plan<'_> {
                         copy.state.as_str()
                     ),
                     format!(
-                        "choose another node; if nothing in that copy is needed, `smrctl volume discard {source} {name}` deletes it"
+                        "choose another node; if nothing in that copy is needed, `smrctl volume discard {} {name}` deletes it",
+                        smr_model::shell_word(source)
                     ),
                 );
             }
