@@ -213,6 +213,42 @@ fn delay(status: &Value) -> Option<SignedDuration> {
 }
 
 #[test]
+fn an_unchanged_tag_costs_no_pull_and_a_registry_without_a_digest_fails_the_command() {
+    let Some(lab) = Lab::require() else { return };
+    let Some(mut registry) = Registry::require(&lab, None) else { return };
+    let image = registry.push("pull/app:1", "first").unwrap();
+    let node = Node::start(&lab, "").unwrap();
+    let always = |image: &str| definition("app", image, &["pullPolicy: Always"]);
+    node.apply(&always(&image)).unwrap();
+
+    let asked = registry.log().len();
+    assert!(apply(&node, &always(&image)).contains("unchanged"));
+    wait("the registry's log", LIMIT, || {
+        let log = registry.log().split_off(asked);
+        assert!(!log.contains("GET /v2/pull/app/manifests"), "{log}");
+        if log.contains("HEAD /v2/pull/app/manifests") { Ok(()) } else { Err(log) }
+    })
+    .unwrap();
+
+    let refusal = |arguments: &[&str]| {
+        let output = node.smrctl(arguments).unwrap();
+        assert_ne!(output.code, 0, "{output:?}");
+        output.stderr
+    };
+    let absent = node.file("absent.yaml", &always(&image.replace("app:1", "app:2"))).unwrap();
+    let message = refusal(&["apply", &absent]);
+    assert!(message.contains("image not found in the registry"), "{message}");
+
+    registry.stop().unwrap();
+    let file = node.file("app.yaml", &always(&image)).unwrap();
+    for command in [&["apply", &file][..], &["restart", "--pull", "containers/pull/app"]] {
+        let message = refusal(command);
+        assert!(message.contains("the registry could not be reached"), "{message}");
+        node.ok(&[command, &["--ignore-pull-failures"]].concat()).unwrap();
+    }
+}
+
+#[test]
 fn pull_always_follows_a_moved_tag_and_pull_never_skips_the_registry() {
     let Some(lab) = Lab::require() else { return };
     let Some(registry) = Registry::require(&lab, None) else { return };

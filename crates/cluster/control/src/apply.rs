@@ -66,6 +66,7 @@ impl Control {
                 request.owner.as_ref(),
                 policy,
                 &request.compose.builds,
+                request.ignores_pull_failures,
             )
             .await?;
         if is_applied_here {

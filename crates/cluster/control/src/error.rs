@@ -132,6 +132,16 @@ pub enum Error {
         /// Each object with those that use it.
         used: Vec<(ObjectKey, Vec<ObjectKey>)>,
     },
+    /// A registry gave no digest for an image whose current version was asked for.
+    #[error("cannot get the current image `{image}` of `{key}`: {why}")]
+    NoDigest {
+        /// The object.
+        key: Box<ObjectKey>,
+        /// The image reference.
+        image: String,
+        /// The reason.
+        why: String,
+    },
     /// Every attempt conflicted with a concurrent change.
     #[error("`{key}` is being modified by another client")]
     Contended {
@@ -308,6 +318,7 @@ impl Error {
             | Self::RolloutState { .. }
             | Self::SameDefinition { .. }
             | Self::Rollback { .. }
+            | Self::NoDigest { .. }
             | Self::Contended { .. } => Code::Conflict,
             Self::NotAManager { .. } => Code::NotAManager,
             Self::TooLarge { .. } => Code::TooLarge,
@@ -386,6 +397,11 @@ Self::NoJob { .. } => Some("`smrctl job ls` lists the jobs".to_owned()),
             Self::InUse { .. } => Some(
                 "remove the objects that use it first or in the same request, or remove it from their definitions \
                  and wait for the rollout"
+                    .into(),
+            ),
+            Self::NoDigest { .. } => Some(
+                "nothing was changed; correct that or try again later; with `--ignore-pull-failures`, `smrctl apply` and \
+                 `smrctl restart --pull` continue with the image that the nodes have"
                     .into(),
             ),
             Self::Contended { .. } => Some("check its current state and retry".into()),

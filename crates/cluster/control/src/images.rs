@@ -11,6 +11,7 @@
 
 pub(crate) mod builds;
 pub(crate) mod keepers;
+mod queries;
 mod recorded;
 mod replacements;
 
@@ -20,16 +21,16 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use smr_model::{
-    DEFAULT_PREFIX, Definition, Kind, ObjectKey, Owner, RegistryAuth, ReplicaKey, Spec,
-    is_scale_only, spec::PullPolicy,
+    DEFAULT_PREFIX, Definition, Kind, ObjectKey, Owner, ReplicaKey, Spec, is_scale_only,
+    spec::PullPolicy,
 };
 use smr_reconcile::{NodeFacts, render};
 use smr_scheduler::runs_natively;
 use smr_wire::{FieldChange, Warning};
-use tokio::sync::Semaphore;
 
+use self::queries::Query;
 use crate::{
     Control, Error,
     control::now,
@@ -41,10 +42,6 @@ use crate::{
 
 /// Timeout for registry queries.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for a query that only asks for platforms, which an apply can do without.
-const PLATFORMS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of such queries that one request has in progress.
-const MAX_PLATFORM_QUERIES: usize = 8;
 
 /// When registries are queried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,17 +56,6 @@ pub(crate) enum ResolvePolicy {
 
 /// The resolved images by object, and warnings about those that could not be resolved.
 type Resolution = (BTreeMap<ObjectKey, Resolved>, Vec<Warning>);
-
-/// A question to a registry about one image of an object.
-struct Query {
-    key: ObjectKey,
-    image: String,
-    /// The reference to ask for.
-    reference: String,
-    auth: Option<RegistryAuth>,
-    /// Whether the generation pins the digest. Otherwise only the platforms are wanted.
-    pins: bool,
-}
 
 /// Returns digest changes in the form of field changes.
 pub(crate) fn changes(before: &Digests, after: &Digests) -> Vec<FieldChange> {
@@ -90,8 +76,8 @@ impl Control {
         let _ = self.inner.registries.set(registries);
     }
 
-    /// Resolves the image digests and platforms of `definitions`. Failed lookups of digests become
-    /// warnings.
+    /// Resolves the image digests and platforms of `definitions`. A failed lookup of a digest is an
+    /// error, or with `ignores_failures` a warning.
     ///
     /// The future is boxed, because an `async fn` is compiled again in each crate that awaits it.
     pub(crate) fn resolve_digests<'a>(
@@ -100,10 +86,11 @@ impl Control {
         owner: Option<&'a Owner>,
         ask: ResolvePolicy,
         builds: &'a [smr_wire::BuiltImage],
+        ignores_failures: bool,
     ) -> BoxFuture<'a, Result<Resolution, Error>> {
         Box::pin(async move {
             let (mut found, mut warnings) =
-                self.resolve_pins(definitions, owner, ask, builds).await?;
+                self.resolve_pins(definitions, owner, ask, builds, ignores_failures).await?;
             let skips_unchanged = ask != ResolvePolicy::OnApply;
             warnings
                 .extend(self.check_rebuilt_tags(definitions, skips_unchanged, &mut found).await?);
@@ -117,6 +104,7 @@ impl Control {
         owner: Option<&Owner>,
         ask: ResolvePolicy,
         builds: &[smr_wire::BuiltImage],
+        ignores_failures: bool,
     ) -> Result<Resolution, Error> {
         let registries = self.inner.registries.get();
         let pushed = self.pushed_images()?;
@@ -216,7 +204,8 @@ impl Control {
                     && policy != PullPolicy::Never
                     && !is_known
                     && images(&definition).contains(&image);
-                let reference = match inputs.and_then(|it| it.images.get(&image)) {
+                let pinned = inputs.and_then(|it| it.images.get(&image));
+                let reference = match pinned {
                     Some(digest) if !pins => format!("{image}@{digest}"),
                     _ => image.clone(),
                 };
@@ -228,73 +217,18 @@ impl Control {
                     resolved.set_platforms(&image, previous.clone());
                 }
                 if pins || wants_platforms {
-                    queries.push(Query { key: key.clone(), image, reference, auth, pins });
+                    let platforms = previous.cloned().unwrap_or_default();
+                    let pinned = pinned.filter(|_| pins).map(|it| (it.clone(), platforms));
+                    queries.push(Query { key: key.clone(), image, reference, auth, pins, pinned });
                 }
             }
         }
-        let warnings = self.ask_registries(queries, &mut found).await;
+        let warnings = self.ask_registries(queries, ignores_failures, &mut found).await?;
         for (key, resolved) in &mut found {
             if let Some(definition) = known.get(key) {
                 self.allow_emulation(definition, inputs.get(key).copied(), resolved)?;
             }
         }
         Ok((found, warnings))
-    }
-
-    /// Sends the queries, equal ones only once, and adds the answers to `found`.
-    async fn ask_registries(
-        &self,
-        queries: Vec<Query>,
-        found: &mut BTreeMap<ObjectKey, Resolved>,
-    ) -> Vec<Warning> {
-        let Some(registries) = self.inner.registries.get() else { return Vec::new() };
-        let mut groups = Vec::<Vec<Query>>::new();
-        for query in queries {
-            let is_equal = |it: &Query| {
-                it.reference == query.reference && it.auth == query.auth && it.pins == query.pins
-            };
-            match groups.iter_mut().find(|group| is_equal(&group[0])) {
-                Some(group) => group.push(query),
-                None => groups.push(vec![query]),
-            }
-        }
-        let permits = &Semaphore::new(MAX_PLATFORM_QUERIES);
-        let ask = |group: Vec<Query>| async move {
-            let query = &group[0];
-            let auth = match query.auth.clone() {
-                Some(auth) => Some(auth),
-                None => self.registry_auth(&query.image).await,
-            };
-            let limit = if query.pins { REGISTRY_TIMEOUT } else { PLATFORMS_TIMEOUT };
-            let response = tokio::time::timeout(limit, async {
-                let _permit = if query.pins { None } else { permits.acquire().await.ok() };
-                registries.digest(query.reference.clone(), auth).await
-            });
-            let timed_out = || Err(format!("timed out after {} s", limit.as_secs()));
-            let response = response.await.unwrap_or_else(|_| timed_out());
-            group.into_iter().zip(std::iter::repeat(response))
-        };
-        let mut warnings = Vec::new();
-        let responses = join_all(groups.into_iter().map(ask)).await;
-        for (Query { key, image, pins, .. }, response) in responses.into_iter().flatten() {
-            match response {
-                Ok((digest, platforms)) => {
-                    let resolved = found.entry(key).or_default();
-                    resolved.set_platforms(&image, platforms);
-                    resolved.digests.extend(pins.then_some((image, digest)));
-                }
-                Err(why) if pins => {
-                    let message = format!(
-                        "{key}: failed to resolve `{image}` in its registry, so no newer image is rolled out: {why}"
-                    );
-                    warnings.push(Warning { message });
-                }
-                // Many images are in no registry.
-                Err(why) => {
-                    tracing::debug!(%key, image, why, "failed to look up the image's platforms")
-                }
-            }
-        }
-        warnings
     }
 }

@@ -128,7 +128,7 @@ pub use projects::ProjectData;
 pub use pushed_images::PushedImage;
 pub use record::{DecryptedObject, Disclosure};
 pub use reflector::{Change, Reflector, read};
-pub use registries::Registries;
+pub use registries::{LookupFailure, Registries};
 pub use replicas::ReplicaView;
 pub use report::Report;
 pub use rollouts::Rollouts;

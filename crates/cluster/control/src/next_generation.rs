@@ -82,6 +82,7 @@ impl Control {
         &self,
         group: &str,
         name: &str,
+        ignores_pull_failures: bool,
         actor: &Actor,
     ) -> Result<RestartResponse, Error> {
         self.strict_barrier().await?;
@@ -91,8 +92,15 @@ impl Control {
         let steps = self.stored_steps(&stored.definition)?;
         let definitions: Vec<_> =
             [stored].into_iter().chain(steps).map(|it| it.definition).collect();
-        let (digests, warnings) =
-            self.resolve_digests(&definitions, owner.as_ref(), ResolvePolicy::Forced, &[]).await?;
+        let (digests, warnings) = self
+            .resolve_digests(
+                &definitions,
+                owner.as_ref(),
+                ResolvePolicy::Forced,
+                &[],
+                ignores_pull_failures,
+            )
+            .await?;
         let replicas = self.replicas_of(&key, &definitions[0].spec)?;
         let request = ApplyRequest { owner, ..ApplyRequest::new(definitions) };
         let done = self.propose(request, digests, actor).await?;

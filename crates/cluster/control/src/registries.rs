@@ -3,15 +3,41 @@
 use futures_util::future::BoxFuture;
 use smr_model::{ImageOffer, RegistryAuth};
 
+/// Why a registry gave no digest.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct LookupFailure {
+    /// The reason, for users.
+    pub message: String,
+    /// Whether the registry has answered that it has no such image.
+    pub is_missing: bool,
+}
+
+impl LookupFailure {
+    /// Creates a failure that leaves open whether the registry has the image.
+    pub fn unanswered(message: impl Into<String>) -> Self {
+        Self { message: message.into(), is_missing: false }
+    }
+}
+
 /// A client for image registries and for the images of nodes.
 pub trait Registries: Send + Sync {
     /// Returns the image's current digest and its platforms, such as `linux/amd64`, as the registry
-    /// reports them. Returns an error message on failure.
+    /// reports them. Registries count that as a pull.
     fn digest(
         &self,
         image: String,
         auth: Option<RegistryAuth>,
-    ) -> BoxFuture<'static, Result<(String, Vec<String>), String>>;
+    ) -> BoxFuture<'static, Result<(String, Vec<String>), LookupFailure>>;
+
+    /// Returns the current digest of a tag, if the registry tells it without counting a pull.
+    fn head_digest(
+        &self,
+        _image: String,
+        _auth: Option<RegistryAuth>,
+    ) -> BoxFuture<'static, Option<String>> {
+        Box::pin(async { None })
+    }
 
     /// Returns at least those images on a node that one of `references` names, or `None` if the
     /// node does not respond.

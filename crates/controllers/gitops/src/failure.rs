@@ -8,6 +8,9 @@ use smr_model::{Reason, ReasonCode};
 use smr_registry::Error as RegistryError;
 use smr_wire::{ApiError, Code, ErrorDetail, GitopsState};
 
+/// How soon a registry that gave no digest is asked again.
+const REGISTRY_RETRY_DELAY: Duration = Duration::from_secs(30);
+
 /// The reason a repository could not be synced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -21,7 +24,7 @@ pub(crate) struct Failure {
     pub(crate) is_transient: bool,
     /// Whether the failure was so expensive that the same commit is retried only on request.
     pub(crate) is_costly: bool,
-    /// The delay that the server requested before the next fetch.
+    /// The delay that the server requested before the next fetch, or after which definitions may succeed unchanged.
     pub(crate) retry_after: Option<Duration>,
 }
 
@@ -157,6 +160,10 @@ impl From<ControlError> for Failure {
     fn from(error: ControlError) -> Self {
         if let ControlError::Invalid { details } = &error {
             return Self::invalid(details);
+        }
+        if let ControlError::NoDigest { .. } = &error {
+            let failure = Self::definitions(ReasonCode::Registry, describe(&error), Vec::new());
+            return Self { retry_after: Some(REGISTRY_RETRY_DELAY), ..failure };
         }
         let is_passing = !matches!(
             error.code(),

@@ -19,6 +19,7 @@ use smr_keyspace::OBJECTS;
 use smr_model::{Definition, ObjectKey};
 use smr_store::WatchBatch;
 use smr_wire::GitopsObjectState;
+use tokio::time::Instant;
 
 use crate::{
     comparison_cache::InSyncDefinitions,
@@ -46,7 +47,8 @@ pub async fn keep_manifests(dir: PathBuf, control: Control) {
         loop {
             tokio::select! {
                 _ = poll.tick() => {
-                    if !is_complete || files::fingerprint(&manifests.dir) != read {
+                    let is_due = manifests.retry_at.is_some_and(|at| at <= Instant::now());
+                    if !is_complete || is_due || files::fingerprint(&manifests.dir) != read {
                         break;
                     }
                 }
@@ -72,17 +74,27 @@ struct Manifests {
     actor: Actor,
     /// The objects that the files define. A change to one triggers a pass.
     defined: BTreeSet<ObjectKey>,
+    /// When to ask a registry again that gave no digest.
+    retry_at: Option<Instant>,
     log: LogDeduplicator,
 }
 
 impl Manifests {
     fn new(dir: PathBuf, control: Control) -> Self {
         let actor = Actor::node("manifests");
-        Self { dir, control, actor, defined: BTreeSet::new(), log: LogDeduplicator::default() }
+        Self {
+            dir,
+            control,
+            actor,
+            defined: BTreeSet::new(),
+            retry_at: None,
+            log: LogDeduplicator::default(),
+        }
     }
 
     /// Applies the differences. Returns `false` if a retry is needed.
     async fn apply(&mut self) -> bool {
+        self.retry_at = None;
         let outcome = self.apply_all().await;
         if let Err(failure) = &outcome {
             self.log.error(&self.dir, failure, "failed to apply the manifests directory");
@@ -100,12 +112,14 @@ impl Manifests {
         for (path, text) in files {
             if let Err(failure) = self.apply_file(&path, &text, &inventory, &mut before).await {
                 is_complete &= !failure.is_transient;
+                self.retry_at = failure.retry_after.map(|it| Instant::now() + it).or(self.retry_at);
                 self.log.error(&path, &failure, "failed to apply manifest");
             }
         }
         for dir in projects {
             if let Err(failure) = self.apply_project(&dir, &inventory, &mut before).await {
                 is_complete &= !failure.is_transient;
+                self.retry_at = failure.retry_after.map(|it| Instant::now() + it).or(self.retry_at);
                 self.log.error(&dir, &failure, "failed to apply the Compose project");
             }
         }

@@ -126,6 +126,8 @@ impl Gitops {
             transfer_timeout: limits.time,
             pack_limit: limits.bytes,
             plain_http: spec.plain_http.then(|| registry.to_owned()).into_iter().collect(),
+            // Errors are stored for viewers.
+            quotes_errors: credential.is_none(),
             ..Options::default()
         };
         Ok(Client::new(registry, credential, &options)?)

@@ -451,6 +451,7 @@ impl Round<'_> {
     /// Persists the outcome in the status.
     async fn finish(mut self, outcome: Result<(), Failure>) -> Result<Reconciled, Failure> {
         let now = Timestamp::now();
+        let mut retry = None;
         let (state, reason, errors) = match outcome {
             Ok(()) => {
                 let is_synced = self.status.synced.is_some() && is_in_sync(&self.status.objects);
@@ -468,6 +469,10 @@ impl Round<'_> {
                     let next = next_retry(now, self.interval(), self.status.failures, &failure);
                     self.status.next_poll = Some(next);
                 }
+                retry = failure
+                    .retry_after
+                    .filter(|_| !is_fetch)
+                    .and_then(|it| now.checked_add(it).ok());
                 (failure.state, Some(failure.reason), failure.mistakes)
             }
         };
@@ -501,7 +506,8 @@ impl Round<'_> {
         });
         let objects = self.status.objects.iter().map(|it| it.key.clone());
         let watched = objects.chain(credentials).collect();
-        Ok(Reconciled { watched, next: self.status.next_poll, is_gone: false })
+        let next = self.status.next_poll.into_iter().chain(retry).min();
+        Ok(Reconciled { watched, next, is_gone: false })
     }
 }
 

@@ -253,6 +253,10 @@ impl ContainerEngine for DockerEngine {
         self.resolve_digest(reference, auth).await
     }
 
+    async fn is_insecure_registry(&self, registry: &str) -> Result<bool, Error> {
+        self.allows_plain_http(registry).await
+    }
+
     async fn create(&self, spec: &EngineSpec, ownership: &Ownership) -> Result<String, Error> {
         self.create_with_socket(spec, ownership).await
     }

@@ -90,6 +90,11 @@ pub trait ContainerEngine: ImageStore {
         Err(Error::NotFound { what: format!("registry of `{reference}`"), source: None })
     }
 
+    /// Returns whether the engine is configured to reach the registry `HOST[:PORT]` without TLS.
+    async fn is_insecure_registry(&self, _registry: &str) -> Result<bool, Error> {
+        Ok(false)
+    }
+
     /// Creates a container, attaches its networks, adds its files and returns its id. If a step
     /// fails, the container is removed again.
     ///

@@ -156,8 +156,19 @@ impl Connection {
 
     /// Converts a libgit2 error that occurred during a transfer.
     pub(crate) fn transfer_error(&self, error: git2::Error) -> Error {
+        let source = &self.session.source;
+        let has_login = matches!(source.credentials, crate::Credentials::Password { .. })
+            || source.address.password.is_some()
+            || (!source.address.user.is_empty() && self.address().starts_with("http"));
+
         match error.code() {
             ErrorCode::Eof => self.session.unreachable("the server closed the connection"),
+            // libgit2 quotes the server, which may repeat the password, and errors are stored for viewers.
+            _ if has_login && error.class() == git2::ErrorClass::Net => Error::Refused {
+                address: self.address(),
+                message: "it reported an error; `git fetch` with the same login shows it"
+                    .to_owned(),
+            },
             _ => error.into(),
         }
     }

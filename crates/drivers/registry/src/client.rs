@@ -52,6 +52,7 @@ pub struct Client {
     timeout: Duration,
     transfer_timeout: Duration,
     pack_limit: u64,
+    quotes_errors: bool,
 }
 
 impl fmt::Debug for Client {
@@ -94,6 +95,7 @@ impl Client {
             timeout: options.timeout,
             transfer_timeout: options.transfer_timeout,
             pack_limit: options.pack_limit.min(PACK_LIMIT),
+            quotes_errors: options.quotes_errors,
             registry,
         })
     }
@@ -272,7 +274,8 @@ impl Client {
     async fn response_error(&self, response: Response) -> Error {
         let status = response.status();
         let body = self.read_body(response, ANSWER_LIMIT, "the response", |_| ()).await;
-        let (registry, message) = (self.registry.clone(), error_message(&body.unwrap_or_default()));
+        let body = body.ok().filter(|_| self.quotes_errors).unwrap_or_default();
+        let (registry, message) = (self.registry.clone(), error_message(&body));
         match status {
             StatusCode::UNAUTHORIZED => self.unauthorized(),
             StatusCode::FORBIDDEN => Error::Forbidden { registry, message },

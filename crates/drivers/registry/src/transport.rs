@@ -28,6 +28,8 @@ pub struct Options {
     pub transfer_timeout: Duration,
     /// Maximum compressed size of a pack in bytes, capped at [`PACK_LIMIT`].
     pub pack_limit: u64,
+    /// Whether errors include the registry's own message, which may repeat the credentials.
+    pub quotes_errors: bool,
 }
 
 impl Default for Options {
@@ -38,6 +40,7 @@ impl Default for Options {
             timeout: Duration::from_secs(30),
             transfer_timeout: Duration::from_secs(600),
             pack_limit: PACK_LIMIT,
+            quotes_errors: true,
         }
     }
 }

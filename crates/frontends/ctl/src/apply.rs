@@ -30,6 +30,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         dry_run: args.dry_run,
         settle: args.waiting.wait,
         here: args.here,
+        ignore_pull_failures: args.ignore_pull_failures,
         remove_orphans: args.remove_orphans,
         ..ApplyQuery::default()
     };

@@ -117,7 +117,7 @@ async fn start_one(settings: &Settings, target: &ObjectRef, args: &ReplicaStartA
 }
 
 async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs) -> Outcome {
-    let query = RestartQuery { pull: args.pull };
+    let query = RestartQuery { pull: args.pull, ignore_pull_failures: args.ignore_pull_failures };
     let (group, name, before, response) =
         with_replica(settings, target, async |client, group, replica| {
             let before = match args.waiting.wait {

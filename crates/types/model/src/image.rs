@@ -152,6 +152,9 @@ pub struct ImageOffer {
     /// Whether the node's image cleanup may remove it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub removable: bool,
+    /// Whether its engine knows it from no registry. The containerd image store cannot tell.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub local: bool,
 }
 
 /// A request to download an image from another node.

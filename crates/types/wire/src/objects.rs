@@ -123,6 +123,9 @@ pub struct ApplyQuery {
     /// The Git commit of the files, which the release records.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
+    /// If a registry gives no digest for an image, warn and keep that image instead of failing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_pull_failures: bool,
 }
 
 /// The action taken for one object.

@@ -149,6 +149,9 @@ pub struct RestartQuery {
     /// Resolve the object's image tags again, and restart with the new images only if any changed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pull: bool,
+    /// With `pull`: if a registry gives no digest for an image, warn and keep that image instead of failing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ignore_pull_failures: bool,
 }
 
 /// An image used by a replica.

@@ -38,6 +38,8 @@ pub struct ApplyRequest {
     pub is_from_files: bool,
     /// The take-over that makes it.
     pub taking_over: Option<crate::TakingOver>,
+    /// Whether an image whose registry gives no digest is only a warning.
+    pub ignores_pull_failures: bool,
     /// Whether to return the plan without committing it.
     pub dry_run: bool,
 }
@@ -171,6 +173,8 @@ impl ApplyRequest {
             home: Home::Applied { here: query.here, mounts_here: query.mounts_here },
             commit: query.commit.clone(),
             dry_run: query.dry_run,
+            // A preview also precedes the build of an image that no registry has.
+            ignores_pull_failures: query.ignore_pull_failures || query.dry_run,
             is_from_files: true,
             ..self
         })

@@ -53,8 +53,9 @@ impl Control {
                 continue;
             }
             let query = registries.digest(image.clone(), self.registry_auth(&image).await);
-            if let Err(why) =
-                timeout_at(deadline, query).await.unwrap_or_else(|it| Err(it.to_string()))
+            if let Err(why) = timeout_at(deadline, query)
+                .await
+                .unwrap_or_else(|it| Err(crate::LookupFailure::unanswered(it.to_string())))
             {
                 return Ok(Some(format!(
                     "`{service}` is kept, because the image `{image}` of a new service is not available: {why}; correct that, \

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::support::{containers, control, kim, node_status};
 use futures_util::future::BoxFuture;
-use smr_control::{Control, GenerationInputs, Registries, Report};
+use smr_control::{Control, GenerationInputs, LookupFailure, Registries, Report};
 use smr_keyspace::{HISTORY, OBJECTS};
 use smr_model::{Definition, Kind, ObjectKey, RegistryAuth, Spec};
 use smr_wire::{ApplyAction, ApplyResponse, Code, RolloutAction};
@@ -174,10 +174,10 @@ impl Registries for Registry {
         &self,
         _image: String,
         auth: Option<RegistryAuth>,
-    ) -> BoxFuture<'static, Result<(String, Vec<String>), String>> {
+    ) -> BoxFuture<'static, Result<(String, Vec<String>), LookupFailure>> {
         let digest = self.0.lock().unwrap().filter(|_| auth.is_some());
         let found = digest.map(|it| (it.to_owned(), vec!["linux/arm64".to_owned()]));
-        Box::pin(async move { found.ok_or_else(|| "refused".to_owned()) })
+        Box::pin(async move { found.ok_or_else(|| LookupFailure::unanswered("refused")) })
     }
 }
 
@@ -210,10 +210,26 @@ async fn a_moved_tag_is_a_change_on_apply_or_on_request() {
     assert_eq!(mark(&it, "web").await.changed_at, 2);
 
     *registry.0.lock().unwrap() = None;
-    let silent = apply(&it, &pulled("Always")).await;
+    let (revision, changed) = (it.revision(), pulled("Always, envs: [A=b]"));
+    let refused = it.apply(&changed, FILE, false, &kim()).await.unwrap_err();
+    assert_eq!(
+        refused.to_string(),
+        "cannot get the current image `web:1` of `containers/g/web`: refused"
+    );
+    it.restart_with_new_images("g", "web", false, &kim()).await.unwrap_err();
+    assert_eq!(
+        it.apply(&changed, FILE, true, &kim()).await.unwrap().warnings.len(),
+        1,
+        "a dry run"
+    );
+    assert_eq!(it.revision(), revision);
+
+    let query = smr_wire::ApplyQuery { ignore_pull_failures: true, ..Default::default() };
+    let request = smr_control::ApplyRequest::decode(&pulled("Always"), FILE, &query).unwrap();
+    let silent = it.apply_request(request, &kim()).await.unwrap();
     assert_eq!(silent.results[0].action, ApplyAction::Unchanged);
     assert!(silent.warnings[0].message.contains("refused"), "{silent:?}");
-    let restart = async || it.restart_with_new_images("g", "web", &kim()).await.unwrap();
+    let restart = async || it.restart_with_new_images("g", "web", true, &kim()).await.unwrap();
     assert_eq!((restart().await.generation, restart().await.warnings.len()), (None, 1));
     *registry.0.lock().unwrap() = Some("sha256:3");
     assert_eq!(restart().await.generation, Some(3));

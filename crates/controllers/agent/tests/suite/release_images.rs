@@ -53,7 +53,7 @@ impl Registries for Engines {
         &self,
         image: String,
         _: Option<RegistryAuth>,
-    ) -> BoxFuture<'static, Result<(String, Vec<String>), String>> {
+    ) -> BoxFuture<'static, Result<(String, Vec<String>), smr_control::LookupFailure>> {
         panic!("an apply asked the registry for `{image}`")
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bollard::errors::Error as ApiError;
+use smr_model::RegistryAuth;
 
 use super::client::Endpoint;
 use crate::error::{Conflict, Error, PullFailure};
@@ -295,24 +296,63 @@ fn contains_any(message: &str, patterns: &[&str]) -> bool {
     patterns.iter().any(|pattern| lower.contains(pattern))
 }
 
-/// Classifies a pull error.
-pub(super) fn pull_error(endpoint: &Endpoint, image: &str, error: ApiError) -> Error {
+/// Lowercase message fragments that explain a [`PullFailure::Network`].
+const NETWORK_FAILURES: [&str; 9] = [
+    "connection refused",
+    "connection reset",
+    "no such host",
+    "no route to host",
+    "network is unreachable",
+    "server misbehaving",
+    "timeout",
+    "deadline exceeded",
+    "unexpected eof",
+];
+const INVALID_REFERENCE: [&str; 3] = ["invalid reference", "invalid tag", "repository name must"];
+
+/// Returns the known fragments in the message of a failed pull, and nothing else of it.
+fn known_fragments(message: &str) -> String {
+    let lower = message.to_lowercase();
+    let causes = PULL_FAILURES.iter().flat_map(|(_, patterns)| *patterns);
+    let known = causes.chain(&NETWORK_FAILURES).chain(&INVALID_REFERENCE).chain(&WRONG_PLATFORM);
+
+    let found: Vec<_> =
+        known.filter(|it| lower.contains(**it)).map(|it| it.trim_end_matches(':')).collect();
+    if found.is_empty() {
+        "`docker pull` on the node shows why".to_owned()
+    } else {
+        found.join(", ")
+    }
+}
+
+/// Classifies the error of a pull, or of a query to a registry.
+///
+/// The engine quotes the registry, which may repeat a password or a token in any form, and these errors
+/// are stored for viewers. After a login, they therefore keep only words of our own lists.
+pub(super) fn pull_error(
+    endpoint: &Endpoint,
+    image: &str,
+    auth: Option<&RegistryAuth>,
+    error: ApiError,
+) -> Error {
     let message = match error {
         ApiError::DockerResponseServerError { message, .. } => message,
         ApiError::DockerStreamError { error } => error,
         other => return classify(endpoint, &OperationContext::image("pull", image), other),
     };
-    if contains_any(&message, &["invalid reference", "invalid tag", "repository name must"]) {
-        return OperationContext::image("pull", image).refused(message);
+    let shown = if auth.is_some() { known_fragments(&message) } else { message.clone() };
+
+    if contains_any(&message, &INVALID_REFERENCE) {
+        return OperationContext::image("pull", image).refused(shown);
     }
     if contains_any(&message, &WRONG_PLATFORM) {
-        return Error::WrongPlatform { image: image.to_owned(), source: message_source(message) };
+        return Error::WrongPlatform { image: image.to_owned(), source: message_source(shown) };
     }
     let failure = PULL_FAILURES
         .iter()
         .find(|(_, patterns)| contains_any(&message, patterns))
         .map_or(PullFailure::Network, |(failure, _)| *failure);
-    Error::PullFailed { image: image.to_owned(), failure, source: message_source(message) }
+    Error::PullFailed { image: image.to_owned(), failure, source: message_source(shown) }
 }
 
 /// Returns the error for a stalled pull.
@@ -454,7 +494,7 @@ mod tests {
         for (message, expected) in cases {
             let error =
                 ApiError::DockerResponseServerError { status_code: 500, message: message.into() };
-            match pull_error(&Endpoint::parse("/x.sock"), "x:9", error) {
+            match pull_error(&Endpoint::parse("/x.sock"), "x:9", None, error) {
                 Error::PullFailed { failure, .. } => assert_eq!(failure, expected, "{message}"),
                 other => panic!("{other:?}"),
             }
@@ -462,10 +502,23 @@ mod tests {
     }
 
     #[test]
+    fn the_text_of_a_registry_is_kept_only_if_it_got_no_credentials() {
+        let login = RegistryAuth { username: "ci".to_owned(), password: "s3cret".to_owned() };
+        let message = |auth| {
+            let error = "unauthorized: Basic Y2k6czNjcmV0 has expired".to_owned();
+            let error = ApiError::DockerStreamError { error };
+            pull_error(&Endpoint::parse("/x.sock"), "x:9", auth, error).full_message()
+        };
+
+        assert!(message(None).ends_with("has expired"));
+        assert!(message(Some(&login)).ends_with("and the image name: unauthorized"));
+    }
+
+    #[test]
     fn an_image_for_another_architecture_is_not_reported_as_missing() {
         let message = "no matching manifest for linux/arm64/v8 in the manifest list entries";
         let error = ApiError::DockerStreamError { error: message.into() };
-        let error = pull_error(&Endpoint::parse("/x.sock"), "x:9", error);
+        let error = pull_error(&Endpoint::parse("/x.sock"), "x:9", None, error);
         assert_eq!(error.class(), ErrorClass::WrongPlatform);
         let text = "image `x:9` is not available for this node's CPU architecture";
         assert_eq!(error.to_string(), text);

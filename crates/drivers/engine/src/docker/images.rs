@@ -1,6 +1,6 @@
 //! Listing, checking, pulling and removing images.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, net::SocketAddr, sync::Arc};
 
 use bollard::{
     auth::DockerCredentials,
@@ -12,6 +12,7 @@ use bollard::{
     },
 };
 use futures_util::StreamExt;
+use ipnet::IpNet;
 use jiff::Timestamp;
 use smr_model::RegistryAuth;
 
@@ -162,16 +163,35 @@ impl DockerEngine {
         let credentials = auth.map(|auth| credentials(&parsed, auth));
         let found = self
             .connection
-            .call(&context, self.connection.limits.read, |api| {
+            .try_call(&context, self.connection.limits.read, |api| {
                 let credentials = credentials.clone();
                 async move { api.docker.inspect_registry_image(reference, credentials).await }
             })
-            .await?;
+            .await?
+            .map_err(|error| pull_error(&self.connection.endpoint, reference, auth, error))?;
         let digest = found.descriptor.digest;
         let digest = digest.ok_or_else(|| context.other("the registry returned no digest"))?;
         let platforms = found.platforms.into_iter();
         let platforms = platforms.filter_map(|it| Some(format!("{}/{}", it.os?, it.architecture?)));
         Ok((digest, platforms.collect()))
+    }
+
+    /// Returns whether `insecure-registries` has the registry, by its name or by a range with its address.
+    pub(super) async fn allows_plain_http(&self, registry: &str) -> Result<bool, Error> {
+        let context = OperationContext::engine("get system information");
+        let limit = self.connection.limits.read;
+        let info =
+            self.connection.call(&context, limit, |api| async move { api.docker.info().await });
+        let config = info.await?.registry_config.unwrap_or_default();
+
+        if let Some(index) = config.index_configs.unwrap_or_default().get(registry) {
+            return Ok(index.secure == Some(false));
+        }
+        let address =
+            registry.parse::<SocketAddr>().map(|it| it.ip()).or_else(|_| registry.parse());
+        let ranges = config.insecure_registry_cidrs.unwrap_or_default();
+        let mut ranges = ranges.iter().filter_map(|range| range.parse::<IpNet>().ok());
+        Ok(address.is_ok_and(|address| ranges.any(|range| range.contains(&address))))
     }
 
     pub(super) async fn pull_image(
@@ -215,7 +235,7 @@ impl DockerEngine {
                     if is_connection_error(&error) {
                         self.connection.invalidate(&api);
                     }
-                    return Err(pull_error(endpoint, reference, error));
+                    return Err(pull_error(endpoint, reference, auth, error));
                 }
             }
         }

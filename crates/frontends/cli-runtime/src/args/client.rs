@@ -223,6 +223,9 @@ pub struct ApplyArgs {
     /// were applied at
     #[arg(long)]
     pub here: bool,
+    /// Keep the current image of a service with `pull_policy: always` if its registry does not answer
+    #[arg(long)]
+    pub ignore_pull_failures: bool,
     /// Remove services that were deleted from the Compose file since the last apply, once the
     /// release is ready; volumes are kept
     #[arg(long)]
@@ -461,6 +464,9 @@ pub struct RestartArgs {
     /// Restart an object only if its registry has a different image for the tag, and use that image
     #[arg(long)]
     pub pull: bool,
+    /// With `--pull`: keep the current image if its registry does not answer
+    #[arg(long, requires = "pull")]
+    pub ignore_pull_failures: bool,
     #[command(flatten)]
     pub waiting: WaitArgs,
 }

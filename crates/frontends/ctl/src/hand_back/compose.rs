@@ -314,6 +314,7 @@ fn apply_again(args: RemoveArgs) -> ApplyArgs {
         builds_from: None,
         dry_run: false,
         here: false,
+        ignore_pull_failures: false,
         remove_orphans: false,
         take_over: false,
         yes: false,

@@ -44,7 +44,7 @@ pub(super) async fn restart(
 ) -> Result<Json<RestartResponse>, Failure> {
     let (group, name, actor) = (&path.group, &path.replica, caller.actor());
     let restarting = if query.pull {
-        api.control.restart_with_new_images(group, name, &actor).await?
+        api.control.restart_with_new_images(group, name, query.ignore_pull_failures, &actor).await?
     } else {
         api.control.restart(group, name, &actor).await?
     };
