@@ -8,11 +8,11 @@ use ipnet::Ipv4Net;
 use smr_config::{Config, overlay_range};
 use smr_control::{Actor, Control};
 use smr_host_net::{HostError, HostNet};
-use smr_mesh::{Conflict, Origin, Severity, conflicts, is_isolated_bridge};
+use smr_mesh::{Conflict, HostRoute, Origin, Severity, conflicts, is_isolated_bridge};
 use smr_model::Health;
 use smr_wire::{ApiError, Code, NetworkChange, NetworkChanged, NetworkFit, NetworkRange};
 
-use crate::{backend, error_chain::error_chain};
+use crate::{backend, error_chain::error_chain, lease::FALLBACK_RANGES};
 
 /// The timeout for a node's conflict check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
@@ -64,15 +64,32 @@ pub(crate) async fn check_fit(
 pub async fn check_range_for_join(config: &Config, cidr: &str) -> anyhow::Result<()> {
     let Some(cidr) = cidr.parse().ok().filter(|_| config.overlay.enabled) else { return Ok(()) };
     let found = host_conflicts(config, cidr).await.unwrap_or_default();
-    let Some(Conflict { route, .. }) = found.iter().find(|it| it.severity == Severity::Blocks)
-    else {
+    let Some(conflict) = found.iter().find(|it| it.severity == Severity::Blocks) else {
         return Ok(());
     };
+
+    let mut free = None;
+    for other in FALLBACK_RANGES {
+        if host_conflicts(config, other).await.is_ok_and(|found| found.is_empty()) {
+            free = Some(other);
+            break;
+        }
+    }
+    anyhow::bail!(join_refusal(&conflict.route, cidr, free))
+}
+
+/// `net set` is refused while containers have addresses in the range, so this names every step.
+fn join_refusal(route: &HostRoute, cidr: Ipv4Net, free: Option<Ipv4Net>) -> String {
     let interface =
         route.interface.as_ref().map(|name| format!(" on `{name}`")).unwrap_or_default();
-    anyhow::bail!(
-        "this host's network `{}`{interface} overlaps the cluster's overlay range `{cidr}`, so it has not joined; \
-         move the cluster to a range that no host uses with `smrctl net set --cidr RANGE`, and join again",
+    let range = free.map_or_else(|| "RANGE".to_owned(), |range| range.to_string());
+    format!(
+        "this host's network `{}`{interface} overlaps the cluster's overlay range `{cidr}`, so it has not joined. \
+         If the host does not need that network, remove it. Otherwise move the cluster, which stops its services:\n\
+         1. `smrctl net set --cidr {range} --dry-run` lists the networks and containers that are in the way\n\
+         2. `smrctl remove --wait PROJECT` for each of their projects; without `--volumes`, the data stays\n\
+         3. `smrctl net set --cidr {range}`\n\
+         4. apply the projects again, with the new range wherever they name `{cidr}`, and add this host again",
         route.network
     )
 }
@@ -211,6 +228,31 @@ mod tests {
         );
         assert_eq!(refusals(text, "100.127.0.0/16", None).await.len(), 1, "no length is asked for");
         assert_eq!(refusals("[overlay]\nenabled = false\n", "100.127.0.0/16", None).await, [""; 0]);
+    }
+
+    #[test]
+    fn the_refusal_of_a_join_names_every_step() {
+        let [cidr, free] =
+            ["10.10.0.0/16", "10.66.0.0/16"].map(|it| it.parse::<Ipv4Net>().unwrap());
+        let route = HostRoute {
+            network: cidr.into(),
+            interface: None,
+            gateway: None,
+            origin: Origin::Address,
+        };
+        let refusal = join_refusal(&route, cidr, Some(free));
+
+        let commands: Vec<_> = refusal.split('`').filter(|it| it.starts_with("smrctl")).collect();
+        assert_eq!(
+            commands,
+            [
+                "smrctl net set --cidr 10.66.0.0/16 --dry-run",
+                "smrctl remove --wait PROJECT",
+                "smrctl net set --cidr 10.66.0.0/16"
+            ]
+        );
+        // `machine add` shows the node's log, and cuts its lines.
+        assert!(refusal.lines().all(|line| line.len() < 300));
     }
 
     #[tokio::test]
