@@ -30,7 +30,7 @@ const DOCUMENTATION_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1
 
 /// Fallback ranges for a new network if the host already uses the default range, as with some
 /// providers.
-const FALLBACK_RANGES: [Ipv4Net; 4] = [
+pub(crate) const FALLBACK_RANGES: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(10, 66, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(10, 142, 0, 0), 16),
     Ipv4Net::new_assert(Ipv4Addr::new(172, 29, 0, 0), 16),
@@ -237,7 +237,6 @@ struct PacketSizes {
 }
 
 async fn packet_sizes(config: &Config, host: Option<&HostNet>, public: IpAddr) -> PacketSizes {
-    const ETHERNET: u32 = 1500;
     if let Some(mtu) = config.overlay.mtu {
         return PacketSizes { mtu, max_segment: None, max_packet: mtu };
     }
@@ -249,8 +248,7 @@ async fn packet_sizes(config: &Config, host: Option<&HostNet>, public: IpAddr) -
         },
         None => None,
     };
-    // Cap the MTU, because loopback's is larger than any real network's.
-    let link = link.map_or(ETHERNET, |link| link.mtu).min(9216);
+    let link = smr_mesh::assumed_path_mtu(link.map(|link| link.mtu));
     let backend = backend::for_kind(config.overlay.backend).kind();
     PacketSizes {
         mtu: smr_mesh::mtu(link, backend),

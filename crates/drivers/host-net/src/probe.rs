@@ -56,9 +56,14 @@ fn empty_ack(from: SocketAddr, to: SocketAddr) -> [u8; HEADER_LEN as usize] {
     // The pseudo-headers of both IP versions have the same sum apart from the addresses.
     let covered =
         [octets(from), octets(to), vec![0, TCP, 0, HEADER_LEN], segment.to_vec()].concat();
-    let words = covered.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(word[1]));
+    segment[16..18].copy_from_slice(&checksum(&covered));
+    segment
+}
+
+/// Returns the Internet checksum of an even number of bytes.
+pub(crate) fn checksum(bytes: &[u8]) -> [u8; 2] {
+    let words = bytes.chunks(2).map(|word| u32::from(word[0]) << 8 | u32::from(word[1]));
     let fold = |sum: u32| (sum & 0xffff) + (sum >> 16);
     let [.., high, low] = (!fold(fold(words.sum()))).to_be_bytes();
-    segment[16..18].copy_from_slice(&[high, low]);
-    segment
+    [high, low]
 }

@@ -27,6 +27,7 @@ mod key;
 mod lease;
 mod mtu;
 mod path;
+mod path_probe;
 mod plan;
 mod ports;
 mod report;
@@ -46,7 +47,8 @@ pub use isolated::{
 };
 pub use key::{PresharedKey, PublicKey};
 pub use lease::{BackendData, Lease};
-pub use mtu::{MINIMUM_MTU, max_packet, max_segment, mtu};
+pub use mtu::{MINIMUM_MTU, assumed_path_mtu, max_packet, max_segment, mtu};
+pub use path_probe::PathProbe;
 pub use plan::{
     NextHops, Peer, Plan, PlanInput, Problem, VxlanPeer, device_addresses, gateways,
     peers_keep_client_address, plan, trace, transit_peers, vxlan_peers,

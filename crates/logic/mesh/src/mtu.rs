@@ -3,6 +3,15 @@
 /// The minimum MTU, which IPv6 requires of every link.
 pub const MINIMUM_MTU: u16 = 1280;
 
+/// Returns the MTU to assume for the paths to other nodes, given that of the interface.
+///
+/// Cloud servers have interfaces with jumbo frames, but their gateways carry only Ethernet's 1500
+/// bytes, and may drop the rest. No node knows from where the next one will join.
+pub fn assumed_path_mtu(interface_mtu: Option<u32>) -> u32 {
+    const ETHERNET: u32 = 1500;
+    interface_mtu.map_or(ETHERNET, |mtu| mtu.min(ETHERNET))
+}
+
 /// Returns the largest overlay packet, in bytes, that fits a link with `link_mtu`.
 ///
 /// WireGuard adds 32 bytes, UDP 8, and IPv4 20 or IPv6 40. The IPv6 overhead is always reserved,
