@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::{
     Result,
     checks::{self, Docker, DockerStep, System},
-    command, job,
+    command, job, kernel_modules,
     packages::{ENGINE_PACKAGES, Family, is_installed},
     protocol::{Code, Failure, Plan},
     report::Report,
@@ -85,7 +85,23 @@ pub(crate) fn ensure(plan: &Plan, system: &System, socket: &Path, report: &mut R
     if step == DockerStep::Install {
         install(plan, Family::detect(system)?, report)?;
     }
-    start(socket, "start", report)?;
+
+    // A failure is only a note, because Docker may be configured to do without the modules.
+    if let Some(script) = kernel_modules::install_command(system)
+        && !kernel_modules::missing(system).is_empty()
+    {
+        report.change("installing kernel modules for Docker");
+        if let Err(failure) = job::run("installing kernel modules", &script, report) {
+            report.note(&failure.message);
+        }
+    }
+
+    start(socket, "start", report).map_err(
+        |failure| match &kernel_modules::missing(system)[..] {
+            [] => failure,
+            missing => Failure { hint: kernel_modules::hint(system, missing), ..failure },
+        },
+    )?;
     checks::docker(&observe(socket)).map(drop)
 }
 
