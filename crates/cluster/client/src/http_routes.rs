@@ -20,6 +20,11 @@ impl Client {
         self.call(&endpoints::CHECK_GUARDS, [host], &(), ()).await
     }
 
+    /// Checks whether firewalls close the ports of routes, in the cluster or only on this node.
+    pub async fn check_route_ports(&self, local: bool) -> Result<smr_wire::RoutePortCheck, Error> {
+        self.call(&endpoints::CHECK_ROUTE_PORTS, [], &smr_wire::RoutePortQuery { local }, ()).await
+    }
+
     /// Returns the root certificate of the CA for private host names.
     pub async fn web_root(&self) -> Result<WebRoot, Error> {
         self.call(&endpoints::GET_WEB_ROOT, [], &(), ()).await

@@ -178,6 +178,9 @@ pub trait NetworkControl: Send + Sync {
     /// Asks the auth servers of a host's routes whether they admit a visitor without credentials.
     async fn check_guards(&self, host: &str) -> Result<smr_wire::GuardCheck, ApiError>;
 
+    /// Checks whether firewalls close the ports of routes, in the cluster or only on this node.
+    async fn check_route_ports(&self, local: bool) -> Result<smr_wire::RoutePortCheck, ApiError>;
+
     /// Returns this node's conflicts with a new network range.
     async fn check_range(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError>;
 

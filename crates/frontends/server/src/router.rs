@@ -50,7 +50,8 @@ struct Rules {
 }
 
 /// The routes that a restricted worker serves: those about itself and its own containers.
-const WORKER_ROUTES: [&Route; 23] = [
+const WORKER_ROUTES: [&Route; 24] = [
+    &endpoints::CHECK_ROUTE_PORTS.route,
     &endpoints::CONNECT.route,
     &endpoints::END_TRIAL.route,
     &endpoints::EXEC.route,

@@ -131,6 +131,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::TRACE_NETWORK, node::trace),
         bind(&endpoints::CHECK_GUARDS, node::check_guards),
         bind(&endpoints::FIT_NETWORK, network::fit),
+        bind(&endpoints::CHECK_ROUTE_PORTS, network::check_route_ports),
         bind(&endpoints::CHANGE_NETWORK, network::change),
         bind(&endpoints::ROTATE_KEYS, network::rotate_keys),
         bind(&endpoints::GET_VERSION, node::version),

@@ -543,6 +543,11 @@ endpoints! {
         access: Viewer, since: Base, stale: false, timeout: true,
         query: NetworkRange, body: (), response: Json<NetworkFit>;
 
+    /// Check whether the hosts' firewalls close the ports of routes.
+    CHECK_ROUTE_PORTS: Get "/api/v1/network/route-ports",
+        access: Viewer, since: SafeDefaults, stale: false, timeout: true,
+        query: RoutePortQuery, body: (), response: Json<RoutePortCheck>;
+
     /// Change the address range of the overlay network.
     CHANGE_NETWORK: Post "/api/v1/network/change",
         access: Admin, since: Base, stale: false, timeout: true,

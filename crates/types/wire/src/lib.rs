@@ -77,9 +77,10 @@ pub use jobs::{
 };
 pub use log_cursor::LogCursor;
 pub use network::{
-    KeyRotation, KeyRotationRequest, NetworkChange, NetworkChanged, NetworkDns, NetworkFit,
-    NetworkLease, NetworkPeer, NetworkPort, NetworkRange, NetworkService, NetworkStatus,
-    NetworkSubnet, NetworkTrace, PortServer, TraceStep,
+    ClosedRoutePort, KeyRotation, KeyRotationRequest, NetworkChange, NetworkChanged, NetworkDns,
+    NetworkFit, NetworkLease, NetworkPeer, NetworkPort, NetworkRange, NetworkService,
+    NetworkStatus, NetworkSubnet, NetworkTrace, PortServer, RoutePortCheck, RoutePortQuery,
+    TraceStep,
 };
 pub use node::{
     BackupInfo, Health, HealthCheck, NodeList, NodePatch, NodeRemoveQuery, NodeRemoved, NodeView,

@@ -174,6 +174,38 @@ pub enum PortServer {
     Nothing,
 }
 
+/// Which nodes check their firewall.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct RoutePortQuery {
+    /// Only the responding node.
+    pub local: bool,
+}
+
+/// Whether the hosts' own firewalls admit the visitors of routes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct RoutePortCheck {
+    /// Whether some node may admit them over plain HTTP.
+    pub admits_http: bool,
+    /// Whether some node may admit them over HTTPS.
+    pub admits_https: bool,
+    /// The ports that were found closed to everybody.
+    pub closed: Vec<ClosedRoutePort>,
+}
+
+/// A port for routes that a host's firewall closes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ClosedRoutePort {
+    /// Name of the node.
+    pub node: String,
+    /// Whether the port serves HTTPS.
+    pub is_tls: bool,
+    /// The chain that closes it, and the remedy.
+    pub message: String,
+}
+
 /// A peer of the overlay's device.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

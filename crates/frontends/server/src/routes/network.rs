@@ -19,6 +19,13 @@ pub(super) async fn fit(
     Ok(Json(api.runtime.network.check_range(&range).await?))
 }
 
+pub(super) async fn check_route_ports(
+    State(api): State<Api>,
+    Query(query): Query<smr_wire::RoutePortQuery>,
+) -> Result<Json<smr_wire::RoutePortCheck>, Failure> {
+    Ok(Json(api.runtime.network.check_route_ports(query.local).await?))
+}
+
 pub(super) async fn change(
     State(api): State<Api>,
     caller: Caller,

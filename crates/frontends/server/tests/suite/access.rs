@@ -103,6 +103,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/network", READ),
     ("GET", "/api/v1/network/trace/{host}", READ),
     ("GET", "/api/v1/network/fit?cidr=10.20.0.0/16", READ),
+    ("GET", "/api/v1/network/route-ports", READ),
     ("POST", "/api/v1/network/change", "admin"),
     ("POST", "/api/v1/network/rotate-keys", "admin"),
     ("GET", "/api/v1/usage", READ),

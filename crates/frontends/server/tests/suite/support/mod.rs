@@ -311,6 +311,10 @@ impl NetworkControl for Pretend {
         Ok(smr_wire::GuardCheck::default())
     }
 
+    async fn check_route_ports(&self, _: bool) -> Result<smr_wire::RoutePortCheck, ApiError> {
+        Ok(smr_wire::RoutePortCheck::default())
+    }
+
     async fn check_range(&self, _: &NetworkRange) -> Result<NetworkFit, ApiError> {
         Ok(NetworkFit::default())
     }
