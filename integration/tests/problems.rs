@@ -114,6 +114,128 @@ fn a_port_that_another_program_has_is_a_problem_until_it_is_free() {
     wait_for_problems(&node, &[]);
 }
 
+/// Like the saved rules of Oracle's images, with a blocklist. Loading them again is what a boot does.
+fn load_saved_rules(host: &Lab) {
+    let rules = "iptables -F INPUT; iptables -A INPUT -i lo -j ACCEPT; iptables -A INPUT -s 192.0.2.9 -j DROP
+        iptables -A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT; iptables -A INPUT -j REJECT";
+    assert!(host.command("sh").args(["-ec", rules]).status().unwrap().success());
+}
+
+const SITE: &str = "name: shop
+services:
+  web:
+    image: busybox
+    command: sh -c 'echo shop >/index.html; head -c 300000 /dev/urandom >/large; exec httpd -f'
+    stop_signal: SIGKILL
+    deploy: {placement: {constraints: [node.hostname == n1]}}
+    x-routes: [{host: shop.test, port: 80, tls: 'off'}]
+";
+
+#[test]
+fn a_firewall_that_closes_a_route_s_port_fails_the_apply_and_is_a_problem() {
+    let Some(rig) = Rig::require(1) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let set_rule = |verb| {
+        let rule = [verb, "INPUT", "-p", "tcp", "--dport", "80", "-j", "REJECT"];
+        assert!(rig[1].command("iptables").args(rule).status().unwrap().success());
+    };
+    let apply = ["apply", &cluster[1].file("compose.yaml", SITE).unwrap(), "--wait"];
+
+    set_rule("-A");
+    let output = cluster[1].smrctl(&apply).unwrap();
+    assert!(output.code == 1 && output.stderr.contains("blocks 80/tcp"), "{}", output.stderr);
+    let problems = wait_for_problems(&cluster[1], &["host/n1"]);
+    assert!(problems[0]["reason"].as_str().unwrap().contains("blocks 80/tcp"), "{problems:?}");
+
+    set_rule("-D");
+    cluster[1].ok(&apply).unwrap();
+    wait_for_problems(&cluster[1], &[]);
+}
+
+#[test]
+fn with_consent_a_node_opens_its_ports_whenever_the_saved_rules_are_loaded() {
+    let Some(rig) = Rig::require(2) else { return };
+    let cluster = Cluster::prepare(&rig, "").unwrap();
+    for node in cluster.nodes() {
+        node.reconfigure(|text| text.replace("[node]\n", "[node]\nopen_firewall = true\n"))
+            .unwrap();
+    }
+    let mut cluster = cluster.start().unwrap();
+    cluster[1].ok(&["apply", &cluster[1].file("compose.yaml", SITE).unwrap(), "--wait"]).unwrap();
+
+    for is_boot in [false, true] {
+        for host in [1, 2] {
+            if is_boot {
+                cluster.node(host).stop().unwrap();
+            }
+            load_saved_rules(&rig[host]);
+        }
+        for host in [1, 2].into_iter().filter(|_| is_boot) {
+            cluster.node(host).restart().unwrap();
+        }
+
+        wait("the site through the other node", LIMIT, || {
+            let url = format!("http://{}/", rig.address_of(2));
+            rig[1]
+                .curl(&["--fail", "-m", "2", "-H", "Host: shop.test", &url])
+                .map_err(|it| it.to_string())
+        })
+        .unwrap();
+        cluster.wait_ready_of(&[1, 2], &[1, 2]).unwrap();
+    }
+}
+
+#[test]
+fn jumbo_frames_are_not_assumed_and_a_link_that_loses_full_size_packets_is_a_problem() {
+    let Some(rig) = Rig::require(2) else { return };
+    for host in [1, 2] {
+        assert!(
+            rig[host]
+                .command("ip")
+                .args(["link", "set", "eth0", "mtu", "9000"])
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+    // The switch carries 1500 bytes.
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster[1].ok(&["apply", &cluster[1].file("compose.yaml", SITE).unwrap(), "--wait"]).unwrap();
+    wait("a large response", LIMIT, || {
+        let request = [
+            "--fail",
+            "-m",
+            "5",
+            "-o",
+            "/dev/null",
+            "-H",
+            "Host: shop.test",
+            "http://127.0.0.1/large",
+        ];
+        rig[2].curl(&request).map_err(|it| it.to_string())
+    })
+    .unwrap();
+
+    let set_rule =
+        |rule: &str| assert!(rig[1].command("nft").arg(rule).status().unwrap().success());
+    set_rule(
+        "table ip narrow { chain in { type filter hook prerouting priority 0; udp dport 51820 udp length > 1380 drop; }; }",
+    );
+    // A node probes its paths when it starts.
+    cluster.node(2).stop().unwrap();
+    cluster.node(2).restart().unwrap();
+    wait("the link to be named", LIMIT, || {
+        let status = cluster[1].smrctl(&["status"]).unwrap().stdout;
+        let is_named =
+            status.contains("loses packets of 1420 bytes") && status.contains("overlay.mtu = 1320");
+        if is_named { Ok(()) } else { Err(status) }
+    })
+    .unwrap();
+
+    set_rule("delete table ip narrow");
+    wait_for_problems(&cluster[1], &[]);
+}
+
 #[test]
 fn every_command_takes_a_project_a_service_a_replica_and_this_directory() {
     let Some(lab) = Lab::require() else { return };

@@ -199,8 +199,8 @@ fn every_node_answers_with_the_clients_address_behind_firewalls() {
         .apply(&idle_containers("client", &[1], "routes: [{host: a.test, tls: off}]"))
         .unwrap();
     wait_for_net_status(&cluster, 1, "ufw allow 80/tcp");
-    wait_for_net_status(&cluster, 2, "--dport 443");
-    wait_for_net_status(&cluster, 3, "tcp dport 443 accept");
+    wait_for_net_status(&cluster, 2, "blocks 80/tcp and 443/tcp");
+    wait_for_net_status(&cluster, 3, "blocks 80/tcp and 443/tcp");
 
     cluster[1].apply(&(web(&exposed) + &idle_containers("client", &[1], ""))).unwrap();
     wait_for_host_states(&rig, before);

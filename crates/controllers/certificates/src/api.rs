@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_control::{Control, Error};
-use smr_ingress::ObjectRoute;
-use smr_keyspace::SITE_RENEWALS;
-use smr_model::{Kind, ObjectKey, ReplicaStatus, spec::Route};
+use smr_ingress::{CLOSED_PORTS_SETTING, ObjectRoute};
+use smr_keyspace::{SITE_RENEWALS, TROUBLES};
+use smr_model::{Kind, ObjectKey, ReplicaStatus, TroubleSubject, spec::Route};
 use smr_wire::{
-    ApiError, Code, ReplicaQuery, RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
+    ApiError, CertificateProblemCode, Code, ReplicaQuery, RouteCertificate, RouteList,
+    RouteRenewal, RouteView, WebRoot,
 };
 
 use crate::{
@@ -21,7 +22,7 @@ pub fn certificate_statuses(
     control: &Control,
     now: Timestamp,
 ) -> Result<BTreeMap<String, RouteCertificate>, Error> {
-    Ok(statuses(&HostCache::read(control)?, now))
+    statuses(control, &HostCache::read(control)?, now)
 }
 
 /// Like [`certificate_statuses`], and also returns the routes whose auth server cannot answer.
@@ -35,14 +36,44 @@ pub async fn route_statuses(
         unavailable = describe(control, &sites, now).await?.items;
         unavailable.retain(|it| it.problem.is_some() && it.maintenance.is_none());
     }
-    Ok((statuses(&sites, now), unavailable))
+    Ok((statuses(control, &sites, now)?, unavailable))
 }
 
-fn statuses(sites: &HostCache, now: Timestamp) -> BTreeMap<String, RouteCertificate> {
+fn statuses(
+    control: &Control,
+    sites: &HostCache,
+    now: Timestamp,
+) -> Result<BTreeMap<String, RouteCertificate>, Error> {
     let wanted = sites.wanted().into_iter();
-    wanted
+    let mut statuses: BTreeMap<String, RouteCertificate> = wanted
         .map(|(host, (source, _))| (host.to_owned(), sites.status(host, &source, now).view))
-        .collect()
+        .collect();
+
+    // The CA can only say that it did not get through. The nodes know whether their firewall is why.
+    let problems = statuses.values_mut().filter_map(|status| status.problem.as_mut());
+    let refusals: Vec<_> =
+        problems.filter(|it| it.code == CertificateProblemCode::Refused).collect();
+    if !refusals.is_empty() {
+        let (closed, members) = (closed_ports(control)?, control.members()?);
+        let first = members.iter().find_map(|member| Some((&member.name, closed.get(&member.id)?)));
+        if let Some((node, cause)) = first {
+            for refusal in refusals {
+                refusal.message = format!("{}; on {node}, {cause}", refusal.message);
+            }
+        }
+    }
+    Ok(statuses)
+}
+
+/// Returns, by node, its report that its firewall closes a port of routes.
+pub fn closed_ports(control: &Control) -> Result<BTreeMap<u64, String>, Error> {
+    let subject = TroubleSubject::Host { setting: CLOSED_PORTS_SETTING.to_owned() };
+    let rows = control.scan(TROUBLES.query())?.kvs;
+
+    let reports = TROUBLES.readable(&rows).filter_map(|(node, troubles, _)| {
+        Some((node, troubles.items.into_iter().find(|it| it.subject == subject)?.message))
+    });
+    Ok(reports.collect())
 }
 
 /// Lists all routes with their replicas and certificates.
@@ -56,7 +87,7 @@ async fn describe(
     sites: &HostCache,
     now: Timestamp,
 ) -> Result<RouteList, Error> {
-    let (certificates, local) = (statuses(sites, now), control.with_stale_reads(true));
+    let (certificates, local) = (statuses(control, sites, now)?, control.with_stale_reads(true));
     let mut items = Vec::new();
     for routes in sites.routes.chunk_by(|one, other| one.object == other.object) {
         let (group, name) = &routes[0].object;

@@ -37,7 +37,9 @@ mod status;
 mod term;
 mod web_authority;
 
-pub use api::{certificate_statuses, list_routes, request_renewal, route_statuses, web_root};
+pub use api::{
+    certificate_statuses, closed_ports, list_routes, request_renewal, route_statuses, web_root,
+};
 pub use controller::Controller;
 pub use rotation::replace_route_keys;
 pub use served::{Pem, Served, watch_served};

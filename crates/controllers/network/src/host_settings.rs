@@ -4,15 +4,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use smr_mesh::{HostPort, Transport};
 use smr_model::TroubleSubject;
-use smr_wire::PortServer;
 
 use crate::{NetworkContext, status::NetworkShared};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// Reading a firewall costs more, and may run a program.
-const CHECKS_PER_FIREWALL_CHECK: u32 = 6;
 /// Docker replaces its chains when it starts, so a single miss means nothing.
 const MIN_MISSES: u32 = 2;
 
@@ -22,7 +18,6 @@ const DOCKER_RULES_MESSAGE: &str = "Docker's firewall rules were deleted, so con
 const FORWARDING: &str = "forwarding";
 const FORWARDING_MESSAGE: &str = "IP forwarding was turned off, so published ports do not answer, and containers reach \
     nothing outside the host: run `sysctl -w net.ipv4.ip_forward=1`, and correct `/etc/sysctl.d`";
-const ROUTE_PORTS: &str = "route ports";
 
 /// By setting that has been seen, how often in a row it has been missing since.
 #[derive(Default)]
@@ -54,7 +49,6 @@ pub(crate) async fn run(context: NetworkContext) {
 
     let mut ticks = tokio::time::interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut checks_to_skip = 0;
 
     while context.stop.run_until_cancelled(ticks.tick()).await.is_some() {
         if let Ok(Ok(has_rules)) = tokio::task::spawn_blocking(smr_host_net::has_docker_rules).await
@@ -62,43 +56,7 @@ pub(crate) async fn run(context: NetworkContext) {
             report(DOCKER_RULES, (!has_rules).then(|| DOCKER_RULES_MESSAGE.to_owned()));
         }
         report(FORWARDING, (!smr_host_net::is_forwarding()).then(|| FORWARDING_MESSAGE.to_owned()));
-
-        let ports = proxy_ports(&context);
-        if ports.is_empty() {
-            context.shared.set_troubles(ROUTE_PORTS, Vec::new());
-            context.shared.set_problems(ROUTE_PORTS, Vec::new());
-        } else if checks_to_skip > 0 {
-            checks_to_skip -= 1;
-        } else {
-            checks_to_skip = CHECKS_PER_FIREWALL_CHECK - 1;
-            report(ROUTE_PORTS, blocked_port(&ports).await);
-        }
     }
-}
-
-/// Returns the ports on which the proxy serves routes.
-fn proxy_ports(context: &NetworkContext) -> Vec<HostPort> {
-    let (http, served) = (&context.config.http, context.shared.ports());
-    let sockets = http.listen.iter().chain(&http.listen_tls).filter(|it| !it.ip().is_loopback());
-
-    let ports = sockets.map(|socket| HostPort { transport: Transport::Tcp, number: socket.port() });
-    let is_served = |port: &HostPort| {
-        served.iter().any(|it| it.served_by == PortServer::Proxy && it.port == port.to_string())
-    };
-    ports.filter(is_served).collect()
-}
-
-async fn blocked_port(ports: &[HostPort]) -> Option<String> {
-    for port in ports {
-        if let Some(closed) = smr_host_net::closed_port(*port).await.unwrap_or_default().first() {
-            return Some(format!(
-                "the firewall chain `{}` now blocks port {port}, which routes need: run `{}`, or restart smr there if \
-                 that is intended",
-                closed.chain, closed.command
-            ));
-        }
-    }
-    None
 }
 
 impl NetworkShared {

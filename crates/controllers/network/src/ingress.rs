@@ -132,7 +132,7 @@ impl Ingress {
                 } else {
                     Health::Ready
                 });
-                let mut status = http.apply(&plan, &docker_ports).await;
+                let mut status = http.apply(&plan, &docker_ports);
                 let down_after =
                     exposures.down_after().unwrap_or(self.context.config.cluster.down_after);
                 let (mut lost, next_loss) =

@@ -18,6 +18,8 @@
 //!   that need the overlay off a node where it has failed.
 //! - `host_input` opens the host's firewall for containers; `etcd_api` serves leases and `custom`
 //!   objects.
+//! - `host_firewall` opens or reports the node's own ports. `narrow_paths` reports links that lose
+//!   large packets.
 //! - `host_reservations` publishes the addresses and ports that objects must leave to the host.
 //!
 //! With WireGuard, each node detects a silent peer on its own (`smr-overlay`, `device/liveness.rs`)
@@ -39,12 +41,14 @@ mod dns_service;
 mod endpoint_drain;
 mod error_chain;
 mod etcd_api;
+mod host_firewall;
 mod host_input;
 mod host_reservations;
 mod host_settings;
 mod ingress;
 mod keys;
 mod lease;
+mod narrow_paths;
 mod network;
 mod networks;
 mod node_subnet;

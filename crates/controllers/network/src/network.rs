@@ -171,6 +171,7 @@ impl Network {
         if self.config.overlay.enabled {
             self.tasks.push(tokio::spawn(overlay::run(context.clone(), published.clone())));
             self.tasks.push(tokio::spawn(dead_nodes::run(context.clone())));
+            self.tasks.push(tokio::spawn(crate::narrow_paths::run(context.clone())));
             let isolated = networks::IsolatedNetworks {
                 context: context.clone(),
                 asked: agent.needed_networks(),
@@ -199,6 +200,7 @@ impl Network {
             dns_listener::DnsListener::new(&self.config.overlay.interface).remove_leftovers();
         }
         self.tasks.push(tokio::spawn(host_input::run(context.clone(), agent.networks())));
+        self.tasks.push(tokio::spawn(crate::host_firewall::run(context.clone())));
         self.tasks.push(tokio::spawn(crate::host_settings::run(context.clone())));
         if self.config.etcd.enabled {
             self.tasks.push(tokio::spawn(etcd_api::run(context, agent.networks(), false)));

@@ -10,8 +10,7 @@ use futures_util::future::BoxFuture;
 use ipnet::Ipv4Net;
 use smr_agent::{CLUSTER, CLUSTER_GROUP, ClusterNetwork, HostPorts};
 use smr_control::{Control, NetworkState, Reflector};
-use smr_host_net::closed_port;
-use smr_host_net::{Bridge, ClosedPort, HostNet, HostPlan, Warning};
+use smr_host_net::{Bridge, ClosedPort, HostNet, HostPlan, Warning, closed_ports};
 use smr_keyspace::{HEALTH, LINK_REPORTS, OBJECTS, flannel_range};
 use smr_mesh::{
     HostPort, LinkReport, NextHops, Plan, PlanInput, PublicKey, Transport, plan,
@@ -584,16 +583,18 @@ impl Mesh {
             || (!peers.is_empty() && peers.iter().all(is_silent));
         let port = self.context.config.overlay.port;
         let udp = HostPort { transport: Transport::Udp, number: port };
-        let found = if receives_nothing { closed_port(udp).await } else { Ok(Vec::new()) };
+        let tag = &self.context.config.overlay.interface;
+        let found = if receives_nothing { closed_ports(tag, &[udp]).await } else { Ok(Vec::new()) };
         let closed = found.unwrap_or_else(|error| {
             tracing::debug!(error = %error_chain(&error), "cannot inspect the host firewall");
             Vec::new()
         });
         let text = |it: &ClosedPort| {
             format!(
-                "no packets arrive from other nodes, and host firewall chain `{}` blocks them: open UDP \
-                 port {port} with `{}`",
-                it.chain, it.command
+                "no packets arrive from other nodes, and host firewall chain `{}` blocks them: to open UDP \
+                 port {port}, {}",
+                it.chain,
+                it.remedy()
             )
         };
         self.context.shared.set_problems("port", closed.iter().map(text).collect());

@@ -9,10 +9,11 @@ use smr_control::{Actor, Control, NetworkControl};
 use smr_endpoints::LocalEndpoints;
 use smr_wire::{
     ApiError, NetworkChange, NetworkChanged, NetworkFit, NetworkRange, NetworkStatus, NetworkTrace,
+    RoutePortCheck,
 };
 use tokio::sync::watch;
 
-use crate::{NetworkShared, range, trace::trace};
+use crate::{NetworkShared, host_firewall, range, trace::trace};
 
 /// A function that returns a control API client for a node, and the node's name.
 pub type NodeClientFactory = Arc<
@@ -59,6 +60,16 @@ impl NetworkControl for NodeNetworkControl {
             }
         }
         Ok(found)
+    }
+
+    async fn check_route_ports(&self, local: bool) -> Result<RoutePortCheck, ApiError> {
+        let is_opening = self.shared.is_opening_ports(&self.config);
+        let own =
+            host_firewall::check_own(&self.config, self.control.node_name(), is_opening).await;
+        if local {
+            return Ok(own);
+        }
+        host_firewall::check_others(own, &self.control, &self.node_client).await
     }
 
     async fn check_range(&self, range: &NetworkRange) -> Result<NetworkFit, ApiError> {

@@ -20,7 +20,10 @@ use smr_overlay::device::PeerStatus;
 use smr_wire::{NetworkDns, NetworkLease, NetworkPeer, NetworkPort, NetworkStatus};
 use tokio::sync::watch;
 
-use crate::{backend, dns_listener::DnsAddresses, node_subnet::NodeSubnet, tunnel::TunnelDevice};
+use crate::{
+    backend, dns_listener::DnsAddresses, host_firewall::ProxyPorts, node_subnet::NodeSubnet,
+    tunnel::TunnelDevice,
+};
 
 /// The state that the network components publish.
 pub struct NetworkShared {
@@ -39,6 +42,9 @@ pub struct NetworkShared {
     /// Whether the overlay is disabled or has failed. False while it is only starting.
     pub(crate) lacks_overlay: watch::Sender<bool>,
     pub(crate) usable_networks: watch::Sender<Option<BTreeSet<String>>>,
+    /// The port that the overlay uses, once it has started.
+    pub(crate) overlay_port: watch::Sender<Option<u16>>,
+    pub(crate) proxy_ports: watch::Sender<ProxyPorts>,
     state: Mutex<State>,
 }
 
@@ -57,8 +63,6 @@ struct State {
     /// The running containers on this node that are not the cluster's.
     neighbours: Vec<smr_model::Neighbour>,
     node_subnet: Option<NodeSubnet>,
-    /// The port that the overlay uses, once it has started.
-    overlay_port: Option<u16>,
     key: KeyStatus,
     tunnel: Option<Arc<TunnelDevice>>,
     /// The manager of the host's network configuration.
@@ -94,6 +98,8 @@ impl NetworkShared {
             lacks_ipv6_forwarding: watch::Sender::default(),
             lacks_overlay: watch::Sender::default(),
             usable_networks: watch::Sender::default(),
+            overlay_port: watch::Sender::default(),
+            proxy_ports: watch::Sender::default(),
             state: Mutex::default(),
         }
     }
@@ -158,7 +164,7 @@ impl NetworkShared {
     }
 
     pub(crate) fn set_overlay_port(&self, port: u16) {
-        self.state().overlay_port = Some(port);
+        publish(&self.overlay_port, Some(port));
     }
 
     pub(crate) fn set_key(&self, key: KeyStatus) {
@@ -252,10 +258,6 @@ impl NetworkShared {
 
     pub(crate) fn set_dns_server(&self, server: Option<Arc<smr_dns::Server>>) {
         self.state().dns_server = server;
-    }
-
-    pub(crate) fn ports(&self) -> Vec<NetworkPort> {
-        self.state().ports.clone()
     }
 
     pub(crate) fn set_ports(&self, ports: Vec<NetworkPort>) {
@@ -406,7 +408,7 @@ impl NetworkShared {
                 .map(|node_subnet| node_subnet.public.to_string())
                 .unwrap_or_default(),
             port: backend::for_kind(overlay.backend).port(
-                own.overlay_port.unwrap_or(overlay.port),
+                self.overlay_port.borrow().unwrap_or(overlay.port),
                 node_subnet.map(|node_subnet| &node_subnet.network),
             ),
             public_key: device

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The netfilter hook number for packets to the host itself.
-const INPUT_HOOK: u32 = 1;
+pub(crate) const INPUT_HOOK: u32 = 1;
 /// Firewalld's table. Docker registers its bridges there, and the table may be owned, so that only
 /// firewalld can change it.
 pub(crate) const FIREWALLD_TABLE: &str = "firewalld";
@@ -100,7 +100,7 @@ impl InputRule {
 }
 
 /// Returns the comment prefix of these rules.
-fn comment_prefix(tag: &str) -> String {
+pub(crate) fn comment_prefix(tag: &str) -> String {
     format!("{tag} input: ")
 }
 
@@ -109,14 +109,23 @@ fn comment_prefix(tag: &str) -> String {
 /// error. Run this as a separate task.
 pub async fn keep_input_rules(
     tag: &str,
-    mut wanted: watch::Receiver<Vec<InputRule>>,
+    wanted: watch::Receiver<Vec<InputRule>>,
+    report: impl FnMut(Result<Vec<String>, HostError>),
+) -> Result<(), HostError> {
+    keep_rules(wanted, |rules| async move { ensure(tag, &rules).await }, report).await
+}
+
+/// Calls `ensure` whenever `wanted` or the firewall changes.
+pub(crate) async fn keep_rules<T: Clone, F: Future<Output = Result<Vec<String>, HostError>>>(
+    mut wanted: watch::Receiver<T>,
+    ensure: impl Fn(T) -> F,
     mut report: impl FnMut(Result<Vec<String>, HostError>),
 ) -> Result<(), HostError> {
     let mut changes = reconcile::listen_to_firewall()?;
     let mut last = None;
     loop {
         let all = wanted.borrow_and_update().clone();
-        let outcome = ensure(tag, &all).await;
+        let outcome = ensure(all).await;
         let delay = if outcome.is_err() { RETRY_DELAY } else { POLL_INTERVAL };
         // Report an error once, and again when it clears.
         let problem = outcome.as_ref().err().map(ToString::to_string);
@@ -212,10 +221,9 @@ fn changes(
     for it in wanted.iter().filter(|it| !kept.contains(&it.to_string())) {
         let comment = format!("{prefix}{it}");
         let protocol = as_iptables.then(|| it.protocol.number());
-        changes.push(nft::insert_first(
-            family,
-            table,
-            name,
+        changes.push(nft::add_rule_at(
+            (family, table, name),
+            nft::Position::First,
             it.rule(as_iptables),
             protocol,
             &comment,
@@ -241,6 +249,8 @@ mod tests {
             comment: None,
             unconditional,
             always_enters: None,
+            enters: None,
+            returns: false,
             counters: None,
             denies: refuses,
             accepts: !refuses,

@@ -3,15 +3,18 @@
 //! Legacy tables have no netlink protocol: a system call replaces a whole table, under a lock that
 //! only the binary knows how to take. They are inspected only if the kernel lists them as in use.
 
+mod listing;
+
 use std::{collections::BTreeSet, fs, io, process::Stdio};
 
 use smr_host::Host;
 use tokio::process::Command;
 
+pub(crate) use self::listing::parse_table;
 use crate::{
     EnsureOutcome, HostError, HostPlan,
     foreign::{self, Pair},
-    nft::Side,
+    nft::{ChainInfo, Family, RuleInfo, Side},
     raw,
 };
 
@@ -104,10 +107,29 @@ pub(crate) async fn filter_program() -> Option<&'static str> {
     if in_use(names, "filter") { find_program(program, other).await } else { None }
 }
 
-/// Returns the rules of the `INPUT` chain, split into arguments.
-pub(crate) async fn input_rules(program: &str) -> Result<Vec<Vec<String>>, HostError> {
-    let listing = run(program, &["-w", "10", "-t", "filter", "-S", "INPUT"]).await?;
-    Ok(listing.lines().map(split_args).collect())
+/// Like [`filter_program`], for both IP versions.
+pub(crate) async fn filter_programs() -> Vec<(&'static str, Family)> {
+    let mut found = Vec::new();
+    for (program, other, names, is_v4) in PROGRAMS {
+        if in_use(names, "filter")
+            && let Some(program) = find_program(program, other).await
+        {
+            found.push((program, if is_v4 { Family::V4 } else { Family::V6 }));
+        }
+    }
+    found
+}
+
+/// Returns the chains and rules of the table `filter`.
+pub(crate) async fn filter_table(
+    program: &str,
+) -> Result<(Vec<ChainInfo>, Vec<RuleInfo>), HostError> {
+    Ok(parse_table(&run(program, &["-w", "10", "-t", "filter", "-S"]).await?))
+}
+
+/// Runs the program on the table `filter`, once for each list of arguments.
+pub(crate) async fn change_filter(program: &str, steps: &[Vec<String>]) -> Result<(), HostError> {
+    run_steps(program, "filter", steps, &mut EnsureOutcome::default()).await
 }
 
 /// Inserts rules at the start of `INPUT` if the chain denies by default. `wanted` holds each rule's

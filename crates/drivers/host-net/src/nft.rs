@@ -6,7 +6,7 @@
 
 use std::io;
 
-pub(crate) use self::ports::MatchedPorts;
+pub(crate) use self::ports::{MatchedPorts, is_local_interface};
 use crate::netlink::{
     APPEND, Attributes, CREATE, DUMP, Message, Netlink, REQUEST, attribute, attributes, number,
     text,
@@ -46,6 +46,7 @@ const GET_SET: u16 = SUBSYSTEM | 0x0a;
 const DROP: i32 = 0;
 const ACCEPT: i32 = 1;
 const JUMP: i32 = -3;
+const RETURN: i32 = -5;
 
 /// Multicast group of all changes.
 pub(crate) const CHANGES_GROUP: u32 = 7;
@@ -102,6 +103,10 @@ pub(crate) struct RuleInfo {
     pub(crate) unconditional: bool,
     /// The chain that every packet that reaches the rule continues in.
     pub(crate) always_enters: Option<String>,
+    /// The chain that the packets that it matches continue in.
+    pub(crate) enters: Option<String>,
+    /// Whether the packets that it matches leave the chain.
+    pub(crate) returns: bool,
     /// The packet and byte counters, if the rule has them.
     pub(crate) counters: Option<(u64, u64)>,
     /// Whether it drops or rejects.
@@ -207,12 +212,20 @@ pub(crate) fn insert_rule(
     change(NEW_RULE, CREATE, family, &attributes)
 }
 
-/// Inserts a rule at the start of the chain. `protocol` is the one that the rule's `iptables`
-/// extensions require.
-pub(crate) fn insert_first(
-    family: Family,
-    table: &str,
-    chain: &str,
+/// Where a rule goes in its chain.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Position {
+    First,
+    /// Before the rule with this handle.
+    Before(u64),
+    Last,
+}
+
+/// Adds a rule to a chain, given with its family and table. `protocol` is the one that the rule's
+/// `iptables` extensions require.
+pub(crate) fn add_rule_at(
+    (family, table, chain): (Family, &str, &str),
+    position: Position,
     rule: Expressions,
     protocol: Option<u8>,
     comment: &str,
@@ -226,7 +239,13 @@ pub(crate) fn insert_first(
         }
         None => attributes,
     };
-    change(NEW_RULE, CREATE, family, &attributes)
+
+    let (flags, attributes) = match position {
+        Position::First => (CREATE, attributes),
+        Position::Before(handle) => (CREATE, attributes.bytes(6, &handle.to_be_bytes())),
+        Position::Last => (CREATE | APPEND, attributes),
+    };
+    change(NEW_RULE, flags, family, &attributes)
 }
 
 pub(crate) fn delete_rule(family: Family, table: &str, chain: &str, handle: u64) -> Change {
@@ -379,6 +398,8 @@ fn read_rule(body: &[u8]) -> Option<RuleInfo> {
         comment: attribute(body, 7).and_then(decode_comment),
         unconditional: true,
         always_enters: None,
+        enters: None,
+        returns: false,
         denies: false,
         accepts: false,
         ports: MatchedPorts::default(),
@@ -404,7 +425,9 @@ fn read_rule(body: &[u8]) -> Option<RuleInfo> {
                 let fields =
                     attribute(data, 2).and_then(|data| attribute(data, 2)).unwrap_or_default();
                 let verdict = attribute(fields, 1).and_then(number).map(u32::cast_signed);
-                rule.always_enters = attribute(fields, 2).map(text).filter(|_| rule.unconditional);
+                rule.enters = attribute(fields, 2).map(text);
+                rule.always_enters = rule.enters.clone().filter(|_| rule.unconditional);
+                rule.returns |= verdict == Some(RETURN);
                 rule.denies |= verdict == Some(DROP);
                 rule.accepts |= verdict == Some(ACCEPT);
                 // After a jump returns, evaluation continues with the next rule.

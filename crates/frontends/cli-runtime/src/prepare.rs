@@ -31,6 +31,9 @@ pub enum Task {
     /// the node is ready. A new node joins with [`Plan::token`], or else starts a new cluster. An
     /// existing node is restarted only if its configuration changed.
     Start,
+    /// Opens the node's ports in the host's firewall for good, and restarts a running node if that
+    /// changes its configuration.
+    OpenFirewall,
     /// Upgrades Docker's packages. The caller drains the node first.
     UpgradeDocker,
     /// Upgrades all packages. The caller reboots if [`Facts::needs_reboot`] is set.
@@ -58,7 +61,8 @@ pub struct Plan {
     pub docker_group: bool,
     /// Whether `Start` runs `smrctl env --default` for root and for the user.
     pub docker_context: bool,
-    /// Whether to enable memory limits in the boot options of a Raspberry Pi.
+    /// Whether to open the node's ports in the host's firewall, and to enable memory limits in the
+    /// boot options of a Raspberry Pi.
     pub fix: bool,
     /// URL of a `.repo` file that provides `docker-ce`, for distributions without a Docker package.
     pub docker_repository: Option<String>,
@@ -118,7 +122,7 @@ pub struct Facts {
     pub addresses: Vec<IpAddr>,
     /// The node on this host, if there is one.
     pub node: Option<NodeFacts>,
-    /// Commands that open the cluster's ports in the host's own firewall; empty if none is closed.
+    /// Commands that open the node's ports in the host's own firewall for good; empty if none is closed.
     pub firewall_commands: Vec<String>,
     /// Whether the host now answers probes.
     pub is_listening: bool,

@@ -1,5 +1,7 @@
 //! `get routes`, `cert renew` and `cert root`. Also waits for certificates in `apply --wait`.
 
+mod firewalls;
+
 use std::{collections::BTreeSet, time::Duration};
 
 use jiff::{Timestamp, tz::TimeZone};
@@ -83,10 +85,15 @@ pub(crate) async fn wait_and_print(
     let auth_deadline = deadline.min(tokio::time::Instant::now() + AUTH_SERVER_TIMEOUT);
 
     let waiting = async {
+        let mut has_checked_firewalls = false;
         loop {
             let missing = match client.routes().await {
                 Ok(mut list) => {
                     list.items.retain(|route| applied.contains(&&route.object));
+                    // Behind a closed port, the CA's refusal would come late and hide the cause.
+                    if !std::mem::replace(&mut has_checked_firewalls, true) {
+                        firewalls::check(settings, client, &list.items).await?;
+                    }
                     let missing = missing(&list.items, Timestamp::now(), &TimeZone::system())?;
                     if !missing.is_empty() {
                         missing

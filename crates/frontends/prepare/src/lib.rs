@@ -8,7 +8,9 @@
 mod checks;
 mod command;
 mod docker;
+mod firewall;
 mod job;
+mod kernel_modules;
 mod listen;
 mod node;
 mod node_config;
@@ -28,6 +30,7 @@ use std::{
 
 pub use smr_cli_runtime::prepare as protocol;
 use smr_cli_runtime::{error::Error, outcome::block_on};
+use smr_config::Config;
 
 pub use self::{listen::answer_probes, node::has_node, plan::take_plan};
 use self::{
@@ -93,10 +96,15 @@ pub fn run(plan: &Plan, installer: &dyn Installer, output: &mut dyn FnMut(Line))
             node.install_program(installer, report)?;
             docker::ensure(plan, &system, node.config.docker.socket(), report)?;
             user::add_to_group(plan, report)?;
+            let node = open_firewall(plan, &node, installer, report)?;
             if plan.task == Task::Start {
                 node.start(plan, installer, report)?;
                 user::select_context(plan, report);
             }
+        }
+        Task::OpenFirewall => {
+            open_firewall(plan, &node, installer, report)?;
+            node::restart_if_requested(report)?;
         }
         Task::Listen => facts.is_listening = listen::start(&plan.nonce, &node, report)?,
         Task::UpgradeDocker | Task::UpgradeSystem => {
@@ -106,15 +114,44 @@ pub fn run(plan: &Plan, installer: &dyn Installer, output: &mut dyn FnMut(Line))
         }
     }
     let node = Node::observe()?;
+    let firewall_commands = firewall::commands(&planned_config(plan, &node), &node);
     report.finish(Facts {
         docker: docker::engine(node.config.docker.socket()).unwrap_or_default().version,
         program: node::program().display().to_string(),
         addresses: system::addresses(),
         node: node.facts(),
-        firewall_commands: system::firewall_commands(),
+        firewall_commands,
         ..facts
     });
     Ok(())
+}
+
+/// Returns the configuration that the node will run with.
+fn planned_config(plan: &Plan, node: &Node) -> Config {
+    let is_kept = node.record.is_some() && plan.task == Task::OpenFirewall;
+    let amended = node_config::amend(plan, node, &system::addresses(), false).ok();
+    amended.filter(|_| !is_kept).map_or_else(|| node.config.clone(), |(config, _)| config)
+}
+
+/// Opens the node's ports if the user agrees, or has agreed before. Returns the node as it is then.
+fn open_firewall(
+    plan: &Plan,
+    node: &Node,
+    installer: &dyn Installer,
+    report: &mut Report,
+) -> Result<Node> {
+    let config = planned_config(plan, node);
+    // Ports that were opened by hand look open until the next boot, so the task always records the consent.
+    let is_task = plan.task == Task::OpenFirewall;
+    if (is_task || plan.fix) && (firewall::open_managed(&config, node, report)? || is_task) {
+        firewall::record_consent(node, installer, report)?;
+    }
+
+    let node = Node::observe()?;
+    if node.config.node.opens_firewall {
+        firewall::open_until_start(&config, report)?;
+    }
+    Ok(node)
 }
 
 fn run_file(name: &str) -> PathBuf {

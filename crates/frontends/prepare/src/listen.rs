@@ -22,10 +22,12 @@ use crate::{
     plan::is_nonce,
     protocol::{Code, Failure, LISTEN_SECONDS, Line},
     report::Report,
-    run_file,
-    system::{TCP_PORTS, UDP_PORT},
-    write,
+    run_file, write,
 };
+
+/// The ports that members probe: the defaults of the control API, of Raft and of the overlay.
+const TCP_PORTS: [u16; 2] = [1443, 9212];
+const UDP_PORT: u16 = 51820;
 
 const NONCE_FILE: &str = "nonce";
 /// Locked by the listener for as long as its ports are bound.

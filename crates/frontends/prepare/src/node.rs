@@ -11,8 +11,10 @@ use jiff::Timestamp;
 use smr_cli_runtime::{error::Error, outcome::block_on};
 use smr_client::{Client, Options};
 use smr_config::{Config, DEFAULT_PATH, Host};
+use smr_mesh::HostPort;
 use smr_model::{Health, NodeHealth};
 use smr_pki::{Context, ContextStore, JoinToken};
+use smr_wire::PortServer;
 
 use crate::{
     Installer, Result, cannot_write, command, describe, listen,
@@ -61,6 +63,27 @@ pub(crate) fn program() -> PathBuf {
 /// Returns whether the service is running or starting.
 pub(crate) fn is_started() -> bool {
     matches!(command::unit_property(UNIT, "ActiveState").as_str(), "active" | "activating")
+}
+
+/// Makes the next [`Node::start`] or [`restart_if_requested`] load a changed configuration.
+pub(crate) fn request_restart() -> Result {
+    write(&run_file(RESTART_FILE), "")
+}
+
+/// Returns whether the node runs with an outdated configuration.
+pub(crate) fn awaits_restart() -> bool {
+    run_file(RESTART_FILE).exists() && is_started()
+}
+
+/// Restarts a running node whose configuration has changed. It does not wait for the cluster, which
+/// may be unreachable until its other hosts have been changed too.
+pub(crate) fn restart_if_requested(report: &mut Report) -> Result {
+    if awaits_restart() {
+        report.change("restarting the node; containers keep running");
+        command::run(&["systemctl", "restart", UNIT])?;
+        let _ = fs::remove_file(run_file(RESTART_FILE));
+    }
+    Ok(())
 }
 
 fn failed(err: Error) -> Failure {
@@ -144,6 +167,19 @@ impl Node {
         });
         let health = view.map_err(|err| describe(&err))?.health;
         health.ok_or_else(|| "the leader has not heard from it".to_owned())
+    }
+
+    /// Returns whether the node's proxy listens on a port.
+    pub(crate) fn serves_routes_on(&self, port: HostPort) -> bool {
+        let Some(context) = self.context() else { return false };
+        let status = block_on(async {
+            let client = Client::new(&context, Options::default())?;
+            let response = tokio::time::timeout(REQUEST_TIMEOUT, client.network()).await;
+            Ok(response.map_err(|_| Error::NoLeader)??)
+        });
+
+        let ports = status.map(|status| status.ports).unwrap_or_default();
+        ports.iter().any(|it| it.served_by == PortServer::Proxy && it.port == port.to_string())
     }
 
     /// Succeeds if the cluster can place replicas on the node. The error says why not.
@@ -237,7 +273,7 @@ impl Node {
         }
         let restart = run_file(RESTART_FILE);
         if text.is_some() || token.is_some() {
-            write(&restart, "")?;
+            request_restart()?;
         }
         if let Some(text) = text {
             report.change(&format!("writing {DEFAULT_PATH}"));

@@ -128,16 +128,10 @@ pub(crate) fn amend(
             set(key, listen.iter().map(|it| moved(it).to_string()).collect::<Vec<_>>().join(","));
         }
     }
-    let apply = |overrides: &[Override]| {
-        old.clone().override_with(overrides).map_err(|errors| {
-            let problems: Vec<String> = errors.problems().iter().map(ToString::to_string).collect();
-            Failure::new(Code::InvalidPlan, problems.join("\n"), "")
-        })
-    };
     // `cluster.address` and `overlay.public_address` are derived from `node.ips` by default. Update
     // them if the file sets them explicitly to the previous address.
     if let Some(new) = address.filter(|_| previous.is_some() && address != previous) {
-        let config = apply(&overrides)?;
+        let config = apply(old, &overrides)?;
         let advertised = config.cluster.address.parse::<SocketAddr>().ok();
         let advertised = advertised.filter(|it| Some(it.ip()) == previous);
         let stale = [
@@ -152,14 +146,33 @@ pub(crate) fn amend(
             overrides.extend(value.map(|value| Override { key: key.to_owned(), value, origin }));
         }
     }
-    let config = apply(&overrides)?;
+    let config = apply(old, &overrides)?;
     if overrides.is_empty() {
         return Ok((config, None));
     }
+    let text = amended_text(node, &config, &overrides)?;
+    Ok((config, Some(text).filter(|text| node.text.as_ref() != Some(text))))
+}
+
+/// Returns the text of `smr.toml` with `node.open_firewall` set.
+pub(crate) fn with_open_firewall(node: &Node) -> Result<String> {
+    let (key, value) = ("node.open_firewall".to_owned(), "true".to_owned());
+    let overrides = [Override { key, value, origin: "prepare".to_owned() }];
+    amended_text(node, &apply(&node.config, &overrides)?, &overrides)
+}
+
+fn apply(config: &Config, overrides: &[Override]) -> Result<Config> {
+    config.clone().override_with(overrides).map_err(|errors| {
+        let problems: Vec<String> = errors.problems().iter().map(ToString::to_string).collect();
+        Failure::new(Code::InvalidPlan, problems.join("\n"), "")
+    })
+}
+
+fn amended_text(node: &Node, config: &Config, overrides: &[Override]) -> Result<String> {
     let header =
         "# Written by `smrmgr prepare`. `smr config init -` prints every key with what it means.\n";
     let Some(text) =
-        config.amend_text(node.text.as_deref().unwrap_or(header), &overrides, &node.host)
+        config.amend_text(node.text.as_deref().unwrap_or(header), overrides, &node.host)
     else {
         let keys: Vec<String> =
             overrides.iter().map(|it| format!("{} = {}", it.key, it.value)).collect();
@@ -169,7 +182,7 @@ pub(crate) fn amend(
             format!("put each key on one line below its `[section]`, or set {}", keys.join("; ")),
         ));
     };
-    Ok((config, Some(text).filter(|text| node.text.as_ref() != Some(text))))
+    Ok(text)
 }
 
 #[cfg(test)]
@@ -244,6 +257,16 @@ mod tests {
         assert_eq!(text(&Plan::default(), &node), None, "a configured address is kept");
         let plan = Plan { address: Some([192, 0, 2, 9].into()), ..Plan::default() };
         assert_eq!(text(&plan, &node).unwrap(), before.replace("192.0.2.8", "192.0.2.9"));
+    }
+
+    #[test]
+    fn the_consent_to_open_the_firewall_changes_one_key_and_is_kept_by_the_start() {
+        let before = "# mine\n[node]\nname = \"n1\"\n";
+        let after = with_open_firewall(&node(Some(before), None)).unwrap();
+        assert_eq!(after.replace("open_firewall = true\n", ""), before);
+
+        let started = text(&Plan::default(), &node(Some(&after), None)).unwrap();
+        assert!(node(Some(&started), None).config.node.opens_firewall);
     }
 
     #[test]

@@ -9,8 +9,6 @@ use std::{
 };
 
 use ipnet::Ipv4Net;
-use smr_cli_runtime::outcome::block_on;
-use smr_mesh::{HostPort, Transport};
 
 use crate::{
     Result, cannot_write,
@@ -18,11 +16,6 @@ use crate::{
     plan::is_reachable,
     report::Report,
 };
-
-/// The ports of the control API and of node-to-node traffic.
-pub(crate) const TCP_PORTS: [u16; 2] = [1443, 9212];
-/// The port of the overlay network.
-pub(crate) const UDP_PORT: u16 = 51820;
 
 /// Prefixes of the interfaces of containers and virtual machines.
 const GUEST_INTERFACES: [&str; 8] =
@@ -92,17 +85,6 @@ fn rank_addresses(all: &[(String, IpAddr)], default: &str) -> Vec<IpAddr> {
         }
     }
     ranked
-}
-
-/// Returns the commands that open the cluster's ports in the host's firewall.
-pub(crate) fn firewall_commands() -> Vec<String> {
-    let tcp = TCP_PORTS.map(|number| HostPort { transport: Transport::Tcp, number });
-    let mut commands = Vec::new();
-    for port in tcp.into_iter().chain([HostPort { transport: Transport::Udp, number: UDP_PORT }]) {
-        let closed = block_on(async { Ok(smr_host_net::closed_port(port).await.ok()) });
-        commands.extend(closed.ok().flatten().into_iter().flatten().map(|closed| closed.command));
-    }
-    commands
 }
 
 /// Warns if the kernel ignores memory limits, or with `fix` enables them in the boot options of a

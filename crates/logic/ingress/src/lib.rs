@@ -33,3 +33,6 @@ pub use hash::stable_hash;
 pub use outages::{Outages, is_isolated, is_on_any};
 pub use plan::{Backend, Plan, PortPlan, RoutePlan};
 pub use planner::{DRAIN_TIME, LocalState, Planner};
+
+/// The `setting` of the trouble that a node reports while its firewall closes a port of routes.
+pub const CLOSED_PORTS_SETTING: &str = "route ports";

@@ -87,6 +87,8 @@ pub struct Node {
     pub ips: Vec<IpAddr>,
     /// Labels for placement.
     pub labels: BTreeMap<String, String>,
+    /// Whether the node keeps its own ports open in the host's firewall.
+    pub opens_firewall: bool,
     /// Resources that are not available to containers.
     pub reserved: Reserved,
 }
@@ -402,6 +404,7 @@ impl Config {
                 domains: s.texts("node.domains").to_vec(),
                 ips: s.texts("node.ips").iter().filter_map(|ip| ip.parse().ok()).collect(),
                 labels: s.map("node.labels").clone(),
+                opens_firewall: s.bool("node.open_firewall"),
                 reserved: Reserved {
                     cpu: s.number("node.reserved.cpu"),
                     memory: s.size("node.reserved.memory"),

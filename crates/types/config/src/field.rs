@@ -79,6 +79,13 @@ pub(crate) const FIELDS: &[Field] = &[
         example: "{ zone = \"a\" }",
     },
     Field {
+        key: "node.open_firewall",
+        kind: Kind::Bool,
+        default: Default::Literal("false"),
+        doc: "Whether the node opens its own ports where the host's iptables or nftables rules close them, again after each boot and reload: those of `api.listen`, `cluster.listen` and WireGuard, and those of `http` while there are routes. ufw, firewalld and the firewall of NixOS are left alone. `smrctl machine add --fix` sets it where it is needed.",
+        example: "true",
+    },
+    Field {
         key: "node.reserved.cpu",
         kind: Kind::Number { min: 0.0, max: 4096.0 },
         default: Default::Literal("0.0"),
@@ -243,7 +250,7 @@ pub(crate) const FIELDS: &[Field] = &[
         key: "overlay.mtu",
         kind: Kind::Integer { min: 576, max: 65_535 },
         default: Default::Unset,
-        doc: "MTU for containers. Defaults to the MTU of the interface towards the other nodes, minus the encryption overhead, and at least 1280. Set it if a router on the way has a smaller MTU than that interface.",
+        doc: "MTU for containers. Defaults to the MTU of the interface towards the other nodes or 1500, whichever is less, minus the encryption overhead, and at least 1280. Set it lower if `smrctl status` names a link that loses packets, and higher only if every path between the nodes carries jumbo frames.",
         example: "1420",
     },
     Field {

@@ -189,13 +189,15 @@ fn a_host_that_cannot_join_is_explained_and_joins_after_the_fix() {
         laptop.run(add),
         "error: the cluster cannot reach `b`, so it has not joined\n  \
          10.77.0.2:9212 from a: refused\n\
-         hint: open the ports in the host's firewall, then run the same command again:\n  \
-         iptables -I INPUT -p tcp --dport 9212 -j ACCEPT\n\
+         hint: the host's firewall closes the node's ports; repeat the command with `--fix`, or after \
+         running this there:\n  \
+         sudo smrmgr prepare --open-firewall\n\
          behind a home router, forward those ports, or add the host \
          with `--role worker`, which needs none",
     );
     laptop.wait_for_nodes(&["a"]);
-    second.sh("iptables -I INPUT -p tcp --dport 9212 -j ACCEPT").unwrap();
+    second.sh("smrmgr prepare --open-firewall").unwrap();
+    second.sh("iptables -S INPUT | grep -- '--dport 9212' && iptables -F INPUT").unwrap();
 
     laptop.ok("smrctl machine create b --host root@10.77.0.2");
     assert_error(

@@ -11,9 +11,10 @@ use smr_certificates::Served;
 use smr_config::AccessLog;
 use smr_ingress::{Plan, is_on_any};
 use smr_mesh::{HostPort, Transport};
+use smr_model::spec::RouteTls;
 use smr_proxy::{Limits, Options, Outage, Proxy};
 use smr_wire::{NetworkPort, PortServer};
-use tokio::{task::JoinSet, time::Instant};
+use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{
@@ -23,13 +24,11 @@ use super::{
     proxy_routes::{CertificateCache, proxy_routes},
     proxy_threads::ProxyThreads,
 };
-use crate::{NetworkContext, error_chain::error_chain};
+use crate::{NetworkContext, error_chain::error_chain, status::publish};
 
 /// How long open requests may continue when the node stops. New clients wait during this time and
 /// are refused after ten seconds, so the next process must start well before that.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(4);
-/// How long the result of inspecting the host's firewall is reused.
-const FIREWALL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The proxy with its sockets.
 pub(super) struct HttpServer {
@@ -43,8 +42,6 @@ pub(super) struct HttpServer {
     servers: JoinSet<()>,
     threads: ProxyThreads,
     certificates: CertificateCache,
-    /// The time and the result of the last firewall check.
-    firewall_problems: Option<(Instant, Vec<String>)>,
 }
 
 impl HttpServer {
@@ -77,7 +74,6 @@ impl HttpServer {
             servers: JoinSet::new(),
             threads: ProxyThreads::default(),
             certificates: CertificateCache::default(),
-            firewall_problems: None,
         }
     }
 
@@ -107,14 +103,14 @@ impl HttpServer {
     }
 
     /// Sets the routes, and opens or closes the ports.
-    pub(super) async fn apply(&mut self, plan: &Plan, docker_ports: &HostPorts) -> Status {
+    pub(super) fn apply(&mut self, plan: &Plan, docker_ports: &HostPorts) -> Status {
         self.proxy.set_routes(proxy_routes(plan, &self.context.control));
         while self.servers.try_join_next().is_some() {}
         let mut status = Status::default();
         if plan.routes.is_empty() {
             self.listening.clear();
             self.attempts.retain(|_| false);
-            self.firewall_problems = None;
+            self.publish_ports(plan);
             return status;
         }
         for port in self.configured.keys().copied().collect::<Vec<_>>() {
@@ -147,9 +143,7 @@ impl HttpServer {
                 ..NetworkPort::default()
             });
         }
-        for problem in self.firewall_problems().await {
-            status.add_temporary_problem(problem);
-        }
+        self.publish_ports(plan);
         status
     }
 
@@ -175,26 +169,20 @@ impl HttpServer {
         Ok(())
     }
 
-    /// Returns a message for each firewall that blocks a port of the proxy. Unlike published ports,
-    /// these ports are served by host sockets, so the host's input rules apply.
-    async fn firewall_problems(&mut self) -> Vec<String> {
-        if let Some((at, problems)) = &self.firewall_problems
-            && at.elapsed() < FIREWALL_CHECK_INTERVAL
-        {
-            return problems.clone();
-        }
-        let mut problems = Vec::new();
-        for port in self.ports() {
-            let closed = smr_host_net::closed_port(port).await.unwrap_or_default();
-            problems.extend(closed.into_iter().map(|closed| {
-                format!(
-                    "the firewall chain `{}` probably blocks port {port}, which routes need; to open it, run `{}`",
-                    closed.chain, closed.command
-                )
-            }));
-        }
-        self.firewall_problems = Some((Instant::now(), problems.clone()));
-        problems
+    /// Tells [`crate::host_firewall`] which ports are open, and which of them routes need.
+    fn publish_ports(&self, plan: &Plan) {
+        let monitored = || plan.routes.iter().map(|it| &it.route).filter(|it| it.is_monitored());
+        // A public CA validates over plain HTTP.
+        let is_needed = |is_tls: bool| {
+            monitored().any(|route| match route.effective_tls() {
+                RouteTls::Off => !is_tls,
+                RouteTls::Acme if route.certificate.is_none() => true,
+                RouteTls::Acme | RouteTls::Internal => is_tls,
+            })
+        };
+
+        let ports = self.listening.keys().map(|port| (*port, is_needed(self.configured[port].1)));
+        publish(&self.context.shared.proxy_ports, ports.collect());
     }
 
     /// Closes the ports, and waits for open requests.

@@ -6,6 +6,8 @@ use smr_mesh::Transport;
 
 use super::super::netlink::{attribute, number, text};
 
+const META_INPUT_INDEX: u32 = 4;
+const META_INPUT_NAME: u32 = 6;
 const META_L4PROTO: u32 = 16;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
@@ -20,6 +22,9 @@ enum Loaded {
     Other,
     Protocol,
     DestinationPort,
+    SourceAddress,
+    InterfaceIndex,
+    InterfaceName,
 }
 
 /// The destination ports that a rule matches.
@@ -32,6 +37,15 @@ pub(crate) struct MatchedPorts {
     pub(crate) set: Option<String>,
     /// Whether the rule may pass over packets to these ports, because of a condition that is not read.
     pub(crate) has_other_conditions: bool,
+    /// Whether it matches on a source address or an interface that clients on other machines may have.
+    pub(crate) selects_clients: bool,
+    /// Whether a map gives the verdict.
+    pub(crate) has_verdict_map: bool,
+}
+
+/// Returns whether only this host and its containers send through an interface.
+pub(crate) fn is_local_interface(name: &str) -> bool {
+    name == "lo" || ["docker", "br-", "smr"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 impl MatchedPorts {
@@ -51,15 +65,27 @@ impl Ports {
     /// Processes the rule's next expression.
     pub(super) fn visit(&mut self, name: &str, data: &[u8]) {
         let value = |kind| attribute(data, kind).and_then(number);
+        if matches!(name, "lookup" | "range") {
+            // A lookup that writes to register 0 gives a verdict.
+            self.matched.has_verdict_map |= name == "lookup" && value(3) == Some(0);
+            self.matched.selects_clients |= self.is_client(false, &[]);
+        }
+
         match name {
             "meta" => {
-                let is_protocol = value(2) == Some(META_L4PROTO);
-                self.loaded = if is_protocol { Loaded::Protocol } else { Loaded::Other };
+                self.loaded = match value(2) {
+                    Some(META_L4PROTO) => Loaded::Protocol,
+                    Some(META_INPUT_INDEX) => Loaded::InterfaceIndex,
+                    Some(META_INPUT_NAME) => Loaded::InterfaceName,
+                    _ => Loaded::Other,
+                }
             }
             "payload" => {
                 self.loaded = match (value(2), value(3), value(4)) {
                     (Some(TRANSPORT_HEADER), Some(2), Some(2)) => Loaded::DestinationPort,
                     (Some(NETWORK_HEADER), Some(9), Some(1)) => Loaded::Protocol,
+                    // The offsets in IPv4 and IPv6.
+                    (Some(NETWORK_HEADER), Some(12 | 8), _) => Loaded::SourceAddress,
                     _ => Loaded::Other,
                 }
             }
@@ -83,7 +109,19 @@ impl Ports {
         }
     }
 
+    /// Returns whether a comparison of what was loaded can be true for a client on another machine.
+    fn is_client(&self, is_equal: bool, value: &[u8]) -> bool {
+        let is_local = match self.loaded {
+            Loaded::SourceAddress => value.first() == Some(&127),
+            Loaded::InterfaceIndex => value == 1_u32.to_ne_bytes(),
+            Loaded::InterfaceName => is_local_interface(&text(value)),
+            Loaded::Other | Loaded::Protocol | Loaded::DestinationPort => return false,
+        };
+        !(is_equal && is_local)
+    }
+
     fn compare(&mut self, is_equal: bool, value: &[u8]) {
+        self.matched.selects_clients |= self.is_client(is_equal, value);
         match (self.loaded, value) {
             (Loaded::Protocol, [protocol, ..]) if is_equal => {
                 self.matched.protocol = Some(*protocol)
@@ -127,6 +165,9 @@ impl Ports {
                 let is_destination = info.first() == Some(&1);
                 let is_inverted = info.get(47).is_some_and(|flag| *flag != 0);
                 self.matched.has_other_conditions |= !is_destination || is_inverted;
+            }
+            Some("set" | "iprange") => {
+                (self.matched.selects_clients, self.matched.has_other_conditions) = (true, true);
             }
             Some("comment") => {}
             _ => self.matched.has_other_conditions = true,

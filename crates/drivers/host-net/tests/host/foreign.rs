@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use smr_host_net::HostNet;
+use smr_mesh::{HostPort, Transport};
 use tokio::sync::watch;
 
 use crate::{
@@ -104,18 +105,81 @@ fn dockers_own_tables_let_the_overlay_in() {
     });
 }
 
+const WIREGUARD: HostPort = HostPort { transport: Transport::Udp, number: 51820 };
+
+#[test]
+fn own_ports_are_opened_behind_blocklists_and_leave_no_trace() {
+    lab::isolated(
+        "foreign::own_ports_are_opened_behind_blocklists_and_leave_no_trace",
+        async || {
+            let _lab = Lab::build(Firewall::None);
+            let ports = [WIREGUARD, HostPort { transport: Transport::Tcp, number: 443 }];
+            let open =
+                async |ports: &[HostPort]| smr_host_net::open_ports("smr", ports).await.unwrap();
+
+            for (program, blocked) in [
+                ("iptables-nft", "192.0.2.9"),
+                ("iptables-legacy", "192.0.2.9"),
+                ("ip6tables-nft", "2001:db8::9"),
+                ("ip6tables-legacy", "2001:db8::9"),
+            ] {
+                run(&format!(
+                    "{program} -A INPUT -s {blocked} -j DROP; {program} -A INPUT -j REJECT"
+                ));
+                let list = || run(&format!("{program} -S INPUT"));
+                let before = list();
+
+                assert_eq!(open(&ports).await.len(), 2, "{program}");
+                let listing = list();
+                let lines: Vec<_> = listing.lines().filter(|it| it.starts_with("-A")).collect();
+                assert!(lines[0].contains(blocked) && lines[3].contains("REJECT"), "{listing}");
+                assert!(
+                    listing.contains("--dport 443") && listing.contains("--dport 51820"),
+                    "{listing}"
+                );
+                assert_eq!(open(&ports).await, [""; 0], "{program}");
+
+                open(&[]).await;
+                assert_eq!(list().lines().count(), before.lines().count(), "{program}");
+                run(&format!("{program} -F INPUT"));
+            }
+        },
+    );
+}
+
+#[test]
+fn a_firewall_that_admits_some_clients_is_not_closed_to_everybody() {
+    lab::isolated(
+        "foreign::a_firewall_that_admits_some_clients_is_not_closed_to_everybody",
+        async || {
+            let _lab = Lab::build(Firewall::None);
+            for (rule, admits_nobody) in [
+                ("iif lo accept; iifname docker0 accept; ct state established accept", true),
+                ("ip saddr 192.0.2.0/24 tcp dport 22 accept", true),
+                ("ct state vmap { established : accept, invalid : drop }", true),
+                ("iifname tailscale0 accept", false),
+                ("ip saddr { 192.0.2.1, 198.51.100.0/24 } accept", false),
+                ("iifname eth1 jump trusted", false),
+                ("udp dport vmap { 51820 : accept }", false),
+                ("meta l4proto . th dport { udp . 51820 } accept", false),
+            ] {
+                nft(&format!(
+                    "table inet guard {{ chain trusted {{ accept; }}; chain in {{ type filter hook input priority 0; policy drop; {rule}; }}; }}"
+                ));
+                let closed = smr_host_net::closed_ports("smr", &[WIREGUARD]).await.unwrap();
+                assert_eq!(closed.iter().any(|it| !it.has_exceptions), admits_nobody, "{rule}");
+                nft("delete table inet guard");
+            }
+        },
+    );
+}
+
 #[test]
 fn a_blocked_port_is_reported_with_a_fix() {
     lab::isolated("foreign::a_blocked_port_is_reported_with_a_fix", async || {
         let _lab = Lab::build(Firewall::None);
-        let closed = async || {
-            smr_host_net::closed_port(smr_mesh::HostPort {
-                transport: smr_mesh::Transport::Udp,
-                number: 51820,
-            })
-            .await
-            .unwrap()
-        };
+        let closed = async || smr_host_net::closed_ports("smr", &[WIREGUARD]).await.unwrap();
+        let open = async |ports: &[HostPort]| smr_host_net::open_ports("smr", ports).await.unwrap();
         assert_eq!(closed().await, []);
         nft(
             "table inet guard { chain in { type filter hook input priority 0; policy drop; ct state established accept; tcp dport 22 accept; }; }",
@@ -123,8 +187,8 @@ fn a_blocked_port_is_reported_with_a_fix() {
         let found = closed().await;
         assert_eq!(found.len(), 1, "{found:?}");
         assert_eq!(found[0].chain, "inet guard in");
-        assert_eq!(run(&found[0].command), "");
-        assert_eq!(closed().await, [], "the command opens it");
+        open(&[WIREGUARD]).await;
+        assert_eq!(closed().await, [], "it was opened");
         nft("delete table inet guard");
         for rule in ["udp dport 51820 accept", "udp dport { 53, 51820 } accept"] {
             nft(&format!(
@@ -138,8 +202,8 @@ fn a_blocked_port_is_reported_with_a_fix() {
             let found = closed().await;
             assert_eq!(found.len(), 1, "{program}: {found:?}");
             assert!(found[0].chain.ends_with("INPUT"), "{found:?}");
-            assert_eq!(run(&found[0].command), "");
-            assert_eq!(closed().await, [], "{program}: the command opens it");
+            open(&[WIREGUARD]).await;
+            assert_eq!(closed().await, [], "{program}: it was opened");
             run(&format!("{program} -F INPUT; {program} -P INPUT DROP"));
             assert_eq!(closed().await.len(), 1, "{program}: the policy");
             run(&format!("{program} -P INPUT ACCEPT"));

@@ -107,8 +107,8 @@ pub struct MachineSetupArgs {
     /// Repository with `docker-ce`, for distributions that have no Docker package
     #[arg(long, value_name = "URL")]
     pub docker_repository: Option<String>,
-    /// Also enable memory limits on a Raspberry Pi, and add a user whose sudo needs a password to
-    /// the group `docker`, which amounts to root without one
+    /// Also open the node's ports in the host's firewall, enable memory limits on a Raspberry Pi, and
+    /// add a user whose sudo needs a password to the group `docker`, which amounts to root without one
     #[arg(long)]
     pub fix: bool,
     #[command(flatten)]

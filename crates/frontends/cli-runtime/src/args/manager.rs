@@ -86,9 +86,13 @@ pub struct PrepareArgs {
     /// `.repo` file with `docker-ce`, for distributions that have no Docker package
     #[arg(long, value_name = "URL")]
     pub docker_repository: Option<String>,
-    /// Enable memory limits in the boot options of a Raspberry Pi
+    /// Open the node's ports in the host's firewall, and enable memory limits in the boot options of a
+    /// Raspberry Pi
     #[arg(long)]
     pub fix: bool,
+    /// Only open the node's ports in the host's firewall, also after a reboot; may restart the node
+    #[arg(long, conflicts_with_all = ["starts", "user", "docker_repository", "fix", "upgrade", "plan"])]
+    pub open_firewall: bool,
     /// Only upgrade packages; drain the node first
     #[arg(long, value_name = "WHAT", conflicts_with_all = ["starts", "user", "docker_repository", "fix"])]
     pub upgrade: Option<UpgradeScope>,

@@ -76,6 +76,7 @@ fn plan(args: &PrepareArgs) -> Result<Plan, Error> {
         task: match args.upgrade {
             Some(UpgradeScope::Docker) => Task::UpgradeDocker,
             Some(UpgradeScope::System) => Task::UpgradeSystem,
+            None if args.open_firewall => Task::OpenFirewall,
             None if args.start || args.token_file.is_some() => Task::Start,
             None => Task::Prepare,
         },
@@ -123,7 +124,7 @@ fn summary(facts: &Facts) -> String {
         }
     }
     if !facts.firewall_commands.is_empty() {
-        text += "\nthe host's firewall blocks other nodes; to let them in, run as root:\n  ";
+        text += "\nthe host's firewall blocks ports of the node; to open them, run as root:\n  ";
         text += &facts.firewall_commands.join("\n  ");
     }
     if facts.needs_reboot {

@@ -98,12 +98,17 @@ pub(super) fn ports_closed(name: &str, probes: &[ReachResponse], firewall: &[Str
 
 pub(super) fn firewall_hint(commands: &[String]) -> String {
     if commands.is_empty() {
-        return "open 1443 and 9212 (TCP) and 51820 (UDP) in the provider's firewall, or specify another address with \
-            `--address IP`; then run the same command again"
+        return "open 1443 and 9212 (TCP) and 51820 (UDP) in the provider's firewall, and 80 and 443 (TCP) for routes, or \
+            specify another address with `--address IP`; then run the same command again"
             .to_owned();
     }
-    let mut hint =
-        "open the ports in the host's firewall, then run the same command again:".to_owned();
+    let intro = "the host's firewall closes the node's ports; repeat the command with `--fix`, or after running this there:";
+    with_commands(intro, commands)
+}
+
+/// Appends the commands that a host has reported, each on a line.
+pub(super) fn with_commands(intro: &str, commands: &[String]) -> String {
+    let mut hint = intro.to_owned();
     for command in commands.iter().take(20) {
         hint += &format!("\n  {}", printable(command));
     }
@@ -178,14 +183,15 @@ mod tests {
         assert_eq!(
             ports_closed("n", &probes, &[]).report(),
             format!(
-                "{head}hint: open 1443 and 9212 (TCP) and 51820 (UDP) in the provider's firewall, or specify another \
-                 address with `--address IP`; then run the same command again\n{BEHIND_NAT}\n"
+                "{head}hint: open 1443 and 9212 (TCP) and 51820 (UDP) in the provider's firewall, and 80 and 443 (TCP) \
+                 for routes, or specify another address with `--address IP`; then run the same command again\n{BEHIND_NAT}\n"
             )
         );
         assert_eq!(
             ports_closed("n", &probes, &["ufw allow 9212/tcp".into()]).report(),
             format!(
-                "{head}hint: open the ports in the host's firewall, then run the same command again:\n  \
+                "{head}hint: the host's firewall closes the node's ports; repeat the command with `--fix`, or after \
+                 running this there:\n  \
                  ufw allow 9212/tcp\n{BEHIND_NAT}\n"
             )
         );

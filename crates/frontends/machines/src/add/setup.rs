@@ -111,6 +111,7 @@ impl<'a> Setup<'a> {
         steps.push("check the kernel, the clock and the disk".to_owned());
         steps.extend((!host.has_docker).then(|| "install Docker from packages".to_owned()));
         steps.extend(host.installed.is_empty().then(|| "install smr as a service".to_owned()));
+        steps.extend(request.setup.fix.then(|| "open the node's ports in its firewall".to_owned()));
         let context = match self.target {
             Target::Cluster(cluster) => Some(cluster.context.name()),
             Target::PlannedCluster(name) => Some(name),
@@ -412,6 +413,12 @@ impl<'a> Setup<'a> {
             self.connection.note(&format!(
                 "note: a change needs a reboot: run `smrctl machine restart {name}`"
             ));
+        }
+        if !facts.firewall_commands.is_empty() {
+            let intro = "note: the host's firewall closes ports of the node; `--fix` opens them, and so does this:";
+            for line in address::with_commands(intro, &facts.firewall_commands).lines() {
+                self.connection.note(line);
+            }
         }
         if has_changed
             && matches!(self.target, Target::Standalone)
