@@ -316,6 +316,7 @@ fn container(
         mounts: mounts(key, at, spec, scope, needs)?,
         volumes_from: spec.volumes_from.clone(),
         files: files(at, spec, scope)?,
+        hidden_names: Default::default(),
         read_only_paths: (spec.resources.iter().filter(|file| file.read_only))
             .map(|file| file.mount_point.clone())
             .collect(),

@@ -219,8 +219,9 @@ impl Imported {
             // applied by mistake. Services that need the secret wait until the user creates it.
             let Some(value) = swarm.secret_values.get(id) else {
                 let labels = string_map(&spec["Labels"]);
-                let label =
-                    |(key, value)| format!("--label {}={} ", shell_word(key), shell_word(value));
+                let label = |(key, value): (&String, &String)| {
+                    format!("--label {}={} ", shell_word(key), shell_word(value))
+                };
                 let labels: Vec<String> = labels.iter().map(label).collect();
                 let (labels, name) = (labels.concat(), shell_word(text(&spec["Name"])));
                 return Ok(vec![format!(

@@ -53,7 +53,7 @@ impl NodeNetwork {
             return;
         }
 
-        let label = Vec::from_iter(names.iter().map(String::as_str)).join(",");
+        let label = names.iter().map(String::as_str).collect::<Vec<_>>().join(",");
         spec.labels.insert(EngineSpec::HIDDEN_NAMES_LABEL.to_owned(), label);
         spec.hidden_names = external.into_iter().map(|network| (network, names.clone())).collect();
     }

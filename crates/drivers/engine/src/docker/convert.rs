@@ -11,7 +11,7 @@ use bollard::models::{
 use jiff::Timestamp;
 use serde_json::Value;
 use smr_model::{
-    EngineSpec, EngineState, HealthCommand, NetworkAttachment,
+    EngineSpec, EngineState, HealthCommand, Mount, NetworkAttachment,
     spec::{CONTAINER_OPTIONS, HOST_CONFIG_KEYS},
 };
 
@@ -546,7 +546,7 @@ fn first_addresses(
 
 #[cfg(test)]
 mod tests {
-    use smr_model::{Bytes, Cpus, Mount, MountKind, PortBinding, Protocol, spec::OptionName};
+    use smr_model::{Bytes, Cpus, MountKind, PortBinding, Protocol, spec::OptionName};
 
     use super::*;
 
