@@ -143,7 +143,8 @@ fn open_firewall(
     let config = planned_config(plan, node);
     // Ports that were opened by hand look open until the next boot, so the task always records the consent.
     let is_task = plan.task == Task::OpenFirewall;
-    if (is_task || plan.fix) && (firewall::open_managed(&config, node, report)? || is_task) {
+    let needs_node = (is_task || plan.fix) && firewall::open_managed(&config, node, report)?;
+    if needs_node || is_task {
         firewall::record_consent(node, installer, report)?;
     }
 
