@@ -25,11 +25,13 @@ services:
 ";
 
 fn project(dir: &Path) {
-    fs::create_dir(dir.join("music")).unwrap();
+    fs::create_dir_all(dir.join("music/.keys")).unwrap();
+    fs::set_permissions(dir.join("music/.keys"), fs::Permissions::from_mode(0o700)).unwrap();
     for (name, text) in [
         ("compose.yaml", PROJECT),
         ("music/one", "first"),
         ("music/.licence", "private"),
+        ("music/.keys/id", "in a private directory"),
         ("site.conf", "public"),
         ("acme.json", "account"),
     ] {
@@ -66,6 +68,7 @@ mod main_flow {
         let (here, elsewhere) = (on(1), on(2));
 
         assert_eq!(run(&elsewhere, "cat /music/.licence"), "private");
+        assert_eq!(run(&elsewhere, "stat -c %a /music/.keys/id").trim(), "600");
 
         // A new file is visible at once on the local node, and on the other node after the next apply.
         fs::write(dir.path().join("music/two"), "second").unwrap();

@@ -101,6 +101,10 @@ impl Files for ComposeFiles<'_> {
         }
     }
 
+    fn private_directory(&self, path: &Path) -> Option<smr_compose::PrivatePermissions> {
+        self.fs.private_directory(path)
+    }
+
     fn name(&self, path: &Path) -> String {
         let (absolute, as_given) = &self.dir_paths;
         let path = path

@@ -57,6 +57,12 @@ impl FileSystem for Disk {
         path.is_symlink()
     }
 
+    fn private_directory(&self, path: &Path) -> Option<PrivatePermissions> {
+        let metadata = fs::metadata(path).ok().filter(|_| !self.is_confined())?;
+        let (owner, group, mode) = (metadata.uid(), metadata.gid(), metadata.mode() & 0o777);
+        (mode & 0o001 == 0).then_some(PrivatePermissions { owner, group, mode })
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         let paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
         let mut paths = paths.collect::<io::Result<Vec<_>>>()?;

@@ -30,6 +30,11 @@ pub(crate) trait FileSystem {
 
     fn is_symlink(&self, path: &Path) -> bool;
 
+    /// Returns the owner and mode of a directory that other users cannot enter.
+    fn private_directory(&self, _path: &Path) -> Option<PrivatePermissions> {
+        None
+    }
+
     /// Lists the paths in a directory, in byte order of their names.
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
 

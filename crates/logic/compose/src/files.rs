@@ -17,6 +17,11 @@ pub trait Files {
     /// Returns the type and metadata of the entry at `path`.
     fn entry(&self, path: &Path) -> Entry;
 
+    /// Returns the owner and mode of a directory that other users cannot enter.
+    fn private_directory(&self, _path: &Path) -> Option<PrivatePermissions> {
+        None
+    }
+
     /// Formats a path for messages.
     fn name(&self, path: &Path) -> String {
         path.display().to_string()

@@ -170,7 +170,7 @@ impl Directories {
 
     pub(super) fn list_files(&self, dir: &Path, files: &dyn Files) -> DirectoryListing {
         let mut known = self.listings.borrow_mut();
-        let list = || Rc::new(list_recursively(dir, &|path| self.entry(path, files)));
+        let list = || Rc::new(list_recursively(dir, files, &|path| self.entry(path, files)));
         Rc::clone(known.entry(dir.to_owned()).or_insert_with(list))
     }
 }
@@ -178,23 +178,30 @@ impl Directories {
 /// Lists the files under a directory recursively, or returns which limit they exceed.
 fn list_recursively(
     dir: &Path,
+    files: &dyn Files,
     entry: &dyn Fn(&Path) -> Entry,
 ) -> Result<Vec<DirectoryFile>, String> {
     let mut found = Vec::new();
-    let mut open = vec![(String::new(), 0)];
-    while let Some((inner, depth)) = open.pop() {
+    let mut open = vec![(String::new(), 0, None)];
+    while let Some((inner, depth, enclosing)) = open.pop() {
         let path = if inner.is_empty() { dir.to_owned() } else { dir.join(&inner) };
         match entry(&path) {
             Entry::Directory(names) if depth < MAX_DEPTH => {
                 let name = |name: &String| {
                     if inner.is_empty() { name.clone() } else { format!("{inner}/{name}") }
                 };
-                open.extend(names.iter().rev().map(|it| (name(it), depth + 1)));
+                let enclosing = enclosing.or_else(|| files.private_directory(&path));
+                open.extend(names.iter().rev().map(|it| (name(it), depth + 1, enclosing)));
             }
             Entry::Directory(_) => {
                 return Err(format!("has more than {MAX_DEPTH} levels of nested directories"));
             }
             Entry::File { size, executable, private } => {
+                // Everybody can enter the directories of a copy, so their files take on their protection.
+                let bits = if executable { 0o770 } else { 0o660 };
+                let inherited =
+                    enclosing.map(|it| PrivatePermissions { mode: it.mode & bits, ..it });
+                let private = private.or(inherited);
                 found.push(DirectoryFile { path: inner, size, executable, private });
             }
             Entry::Missing | Entry::Other => {}
