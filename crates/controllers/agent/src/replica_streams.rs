@@ -241,7 +241,15 @@ impl ReplicaStreams for LocalReplicas {
         _: bool,
     ) -> Result<ExecSession, ApiError> {
         let request = exec_request(query)?;
-        let id = self.container(&self.main_name(replica).await).await?;
+        let name = self.main_name(replica).await;
+        // While its successor cannot be created, the previous container is the one that serves.
+        let id = match self.container(&name).await {
+            Err(error) if error.code == Code::NotFound => {
+                let previous = format!("{name}{}", smr_reconcile::PREVIOUS_SUFFIX);
+                self.container(&previous).await.or(Err(error))?
+            }
+            found => found?,
+        };
         let session = self.engine.exec(&id, request).await.map_err(|e| engine_error(&e))?;
         Ok(adapt_session(session))
     }

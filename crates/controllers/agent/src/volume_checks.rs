@@ -172,8 +172,8 @@ pub(crate) async fn refuse_empty_start(
 fn empty_start(key: &ReplicaKey, new: &LocatedVolume, old: &LocatedVolume) -> ActionError {
     let message = format!(
         "its image declares a volume at `{}`, which would start empty, while its data is in `{}` at `{}`; use the \
-         previous image and mounts, or mount a named volume at `{0}`. To start empty, which deletes nothing: `smrctl \
-         volume forget {}/{} --volume {}`",
+         previous image and mounts, or load a dump into a new named volume at `{0}`. To start empty, which deletes \
+         nothing: `smrctl volume forget {}/{} --volume {}`",
         new.mount_point,
         old.source,
         old.mount_point,
