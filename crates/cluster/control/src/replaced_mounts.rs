@@ -66,9 +66,19 @@ impl Control {
         if left.is_empty() || groups.is_empty() {
             return Ok(warnings);
         }
-        let nodes = self.node_names()?;
+        let (nodes, stored) = (self.node_names()?, self.stored_objects()?.objects);
+        let remaining = stored.iter().filter(|it| !left.contains(&it.key()));
+        let mounted_by_name: BTreeSet<&str> = remaining
+            .flat_map(|it| match &it.definition.spec {
+                Spec::Containers(spec, _) => spec.volumes.as_slice(),
+                _ => &[],
+            })
+            .map(|mount| mount.name.as_str())
+            .collect();
+
         for (replica, known) in self.replica_volumes()? {
             let is_out_of_reach = |data: &&LocatedVolume| match data.kind {
+                _ if mounted_by_name.contains(data.source.as_str()) => false,
                 VolumeOrigin::Image => true,
                 VolumeOrigin::Volume => {
                     data.name.contains("((") || !groups.contains(&replica.group)

@@ -164,6 +164,10 @@ impl Control {
                 &project.locations,
             )?;
 
+            for definition in definitions.iter().filter(|it| it.meta.group == group) {
+                self.check_new_global(definition)?;
+            }
+
             let remote = remote_volumes(&project, definitions);
             let own = definitions.iter_mut().filter(|it| it.meta.group == group && has_mounts(it));
             for Definition { meta, spec, .. } in own.filter(|it| is_service(&it.key())) {

@@ -120,6 +120,37 @@ impl Control {
         Ok(())
     }
 
+    /// Refuses a service that becomes global on nodes without its data. Each of them would get a new volume.
+    pub(super) fn check_new_global(&self, definition: &Definition) -> Result<(), Error> {
+        let is_global =
+            |it: &Definition| matches!(&it.spec, Spec::Containers(spec, _) if spec.is_global());
+        if !is_global(definition) {
+            return Ok(());
+        }
+        let key = definition.key();
+        if self.stored_object(&key)?.is_none_or(|it| is_global(&it.definition)) {
+            return Ok(());
+        }
+
+        let written =
+            self.data_plan().written_volumes(&ReplicaKey::new(&key.group, &key.name, 1))?;
+        let allowed = self.allowed_nodes(definition)?;
+        let is_left =
+            |it: &&LocatedVolume| is_mounted_by(it, definition) && !allowed.contains(&it.node);
+        let Some(data) = written.iter().find(is_left) else { return Ok(()) };
+
+        let (service, node) =
+            (format!("{}/{}", key.group, key.name), self.data_plan().node_name(data.node));
+        let message = format!(
+            "with `mode: global`, `{service}` would start empty, because its constraints exclude {node}, which has \
+             its data in `{}`",
+            data.source
+        );
+        let hint =
+            format!("allow that node, or move the data first: `smrctl volume move {service} NODE`");
+        Err(vec![Refusal::new(message, hint)].into())
+    }
+
     /// Refuses a new service that looks like one of the `omitted` under another name, if it would not
     /// have that one's volumes.
     pub(crate) fn check_renames(

@@ -119,6 +119,24 @@ async fn a_second_project_may_not_write_to_the_device_of_a_volume() {
 }
 
 #[tokio::test]
+async fn a_service_becomes_global_only_where_that_includes_the_node_of_its_data() {
+    let it = control().await;
+    node(&it, 1, 1 << 30).await;
+    node(&it, 2, 1 << 30).await;
+    let with = |placement: &str| {
+        let mount = "volumes: [{type: volume, name: rows, mountPoint: /data}]";
+        service("db", &format!("{mount}, placement: {{{placement}}}"))
+    };
+    assert_eq!(apply(&it, "shop", &with("")).await, None);
+    record(&it, "volume", "rows").await;
+
+    let elsewhere = with("strategy: global, constraints: [node.id==2]");
+    let refused = apply(&it, "shop", &elsewhere).await.unwrap();
+    assert!(refused.contains("would start empty"), "{refused}");
+    assert_eq!(apply(&it, "shop", &with("strategy: global")).await, None);
+}
+
+#[tokio::test]
 async fn a_rename_is_refused_if_it_drops_the_mount_of_the_data() {
     let (it, mount) = (control().await, "volumes: [{type: volume, name: rows, mountPoint: /data}]");
     assert_eq!(apply(&it, "shop", &service("db", mount)).await, None);
