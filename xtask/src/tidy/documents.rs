@@ -5,7 +5,10 @@ use std::{fs, path::Path};
 use super::{files, shown};
 
 /// A longer ARCHITECTURE.md repeats details of the code, and they go stale there.
-const LINES: usize = 300;
+const LINES: usize = 250;
+
+/// The page that lists the tests of each invariant.
+const GUARDS: &str = "docs/dev/invariants.md";
 
 pub(super) fn problems(root: &Path) -> Vec<String> {
     let mut problems = match fs::read_to_string(root.join("ARCHITECTURE.md")) {
@@ -25,8 +28,8 @@ pub(super) fn problems(root: &Path) -> Vec<String> {
     problems
 }
 
-/// Checks the document's length, and that each item under "Invariants" names existing tests as
-/// `path/to/file.rs::test`.
+/// Checks the document's length, and that [`GUARDS`] names existing tests for each item under
+/// "Invariants", as `path/to/file.rs::test`.
 fn architecture(root: &Path, text: &str) -> Vec<String> {
     let mut problems = Vec::new();
     let lines = text.lines().count();
@@ -37,24 +40,27 @@ fn architecture(root: &Path, text: &str) -> Vec<String> {
     if items.is_empty() {
         problems.push("ARCHITECTURE.md: no numbered list under a heading `Invariants`".to_owned());
     }
-    for (number, item) in items {
-        let references = references(&item);
+
+    let guards = invariants(&fs::read_to_string(root.join(GUARDS)).unwrap_or_default());
+    for (number, _) in items {
+        let listed = guards.iter().filter(|(listed, _)| *listed == number);
+        let references: Vec<_> = listed.flat_map(|(_, item)| references(item)).collect();
         if references.is_empty() {
             problems.push(format!(
-                "ARCHITECTURE.md: invariant {number} names no test (`crates/x/src/y.rs::test_name`)"
+                "{GUARDS}: invariant {number} names no test (`crates/x/src/y.rs::test_name`)"
             ));
         }
         for (file, test) in references {
             if file.starts_with("integration/tests/platform/") {
                 problems.push(format!(
-                    "ARCHITECTURE.md: invariant {number} names `{file}`, which CI does not run"
+                    "{GUARDS}: invariant {number} names `{file}`, which CI does not run"
                 ));
             }
             let source = fs::read_to_string(root.join(&file)).unwrap_or_default();
             let function = format!("fn {test}(");
             if !source.contains(&function) && !source.contains(&format!("fn {test}<")) {
                 problems.push(format!(
-                    "ARCHITECTURE.md: invariant {number} names `{file}::{test}`, which does not exist"
+                    "{GUARDS}: invariant {number} names `{file}::{test}`, which does not exist"
                 ));
             }
         }
@@ -64,7 +70,7 @@ fn architecture(root: &Path, text: &str) -> Vec<String> {
 
 /// Returns the names of the tests that guard the invariants.
 pub(crate) fn guards(root: &Path) -> std::io::Result<Vec<String>> {
-    let items = invariants(&fs::read_to_string(root.join("ARCHITECTURE.md"))?);
+    let items = invariants(&fs::read_to_string(root.join(GUARDS))?);
     Ok(items.iter().flat_map(|(_, item)| references(item)).map(|(_, test)| test).collect())
 }
 
