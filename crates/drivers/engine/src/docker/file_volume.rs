@@ -86,6 +86,20 @@ fn delivery_for(spec: &EngineSpec, path: &str) -> FileDelivery {
     }
 }
 
+/// Returns whether a file is mounted inside a read-only mount. Docker 28.5 then fails to copy any file into
+/// the container, because it first opens each mount point for writing.
+fn blocks_copies(spec: &EngineSpec) -> bool {
+    let mounts = spec.mounts.iter().filter(|it| it.read_only).map(|it| &it.target);
+    let read_only: Vec<_> = mounts.chain(spec.directories.iter().map(|it| &it.target)).collect();
+
+    let mut files = spec.files.iter().chain(spec.secrets.iter().map(|it| &it.file));
+    files.any(|file| {
+        read_only
+            .iter()
+            .any(|target| file.path != **target && Path::new(&file.path).starts_with(target))
+    })
+}
+
 /// Returns the paths at which files, and then those at which directories are mounted inside a copied
 /// directory, relative to it. It is read-only, so the engine cannot create these mount points.
 fn mount_points_in<'s>(spec: &'s EngineSpec, directory: &FileDirectory) -> [Vec<&'s str>; 2] {
@@ -153,9 +167,10 @@ impl DockerEngine {
         spec: &EngineSpec,
     ) -> Result<Option<(EngineSpec, String)>, Error> {
         let mut shelved = EngineSpec { files: Vec::new(), directories: Vec::new(), ..spec.clone() };
-        let mut files = Vec::new();
+        let (mut files, blocks_copies) = (Vec::new(), blocks_copies(spec));
         for file in &spec.files {
             match delivery_for(spec, &file.path) {
+                FileDelivery::Copied if blocks_copies => files.push((file, false)),
                 FileDelivery::Copied => shelved.files.push(file.clone()),
                 FileDelivery::Mounted { read_only } => files.push((file, read_only)),
             }
