@@ -35,7 +35,13 @@ impl Control {
             return Ok(allowed);
         };
 
-        let workload = Workload::new(&meta.group, &meta.name, &meta.labels, self.node_id(), spec);
+        // A global service has no replica to explain before it is placed.
+        let mut spec = spec.clone();
+        if let Some(placement) = &mut spec.placement {
+            placement.strategy = None;
+        }
+
+        let workload = Workload::new(&meta.group, &meta.name, &meta.labels, self.node_id(), &spec);
         let cluster =
             Cluster { now: self.now(), nodes: self.scheduler_nodes()?, workloads: vec![workload] };
         let first = ReplicaKey::new(&meta.group, &meta.name, 1);

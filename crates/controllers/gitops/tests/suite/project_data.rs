@@ -284,7 +284,7 @@ async fn renaming_a_service_with_an_anonymous_volume_is_refused() {
     let row = LOCATIONS.key(ReplicaKey::new("shop", "db", 1));
     it.control.write(vec![row.put(&serde_json::from_value(located).unwrap())]).await.unwrap();
     let said = project.apply(Way::Laptop, &text.replace("db:", "web:")).await.unwrap_err();
-    assert!(said.contains("the volume `shop-db-data-1` is named after"), "{said}");
+    assert!(said.contains("does not mount the volume `shop-db-data-1`"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
