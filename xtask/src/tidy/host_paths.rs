@@ -21,6 +21,7 @@ const REVIEWED: &[(&str, &str, &str)] = &[
     ("host-net/src/ports/foreign.rs", "/etc/firewalld/", "read through `Host`"),
     ("https/src/trust.rs", "/etc/", "the container's CAs, or else the host's through `Host`"),
     ("docker/disk.rs", "/var/lib/containerd", "measured inside `Host::enter`"),
+    ("host-net/src/closed_port.rs", "/run/systemd/system", "asks whether this process has a unit"),
     ("docker/cluster_socket.rs", "/", "compared with the mounts of a replica"),
     ("docker/file_volume.rs", "/", "paths in a replica"),
     ("network/own_names.rs", "/etc/resolv.conf", "a replica's file"),

@@ -93,7 +93,7 @@ fn a_secret_without_a_value_gets_a_command_and_no_placeholder() {
         Swarm { secrets: vec![json!({ "ID": "k1", "Spec": spec })], ..Swarm::default() };
     let imported = convert(&swarm);
     assert!(imported.files.is_empty());
-    let command = r"docker secret create --label com.docker.stack.namespace=app --label 'note=it'\''s' app_key FILE";
+    let command = r"docker secret create --label com.docker.stack.namespace=app --label note='it'\''s' app_key FILE";
     assert!(imported.notes[0].ends_with(command), "{}", imported.notes[0]);
     swarm.secret_values.insert("k1".to_owned(), b"hunter2".to_vec());
     let imported = convert(&swarm);
