@@ -85,4 +85,4 @@ pub use volumes::{
     pinning_volumes, service_image_volume, service_of, shares_volumes,
 };
 pub use writable_copies::mark_writable_copies;
-pub use writers::{Hold, SHARED_LABEL, Writer, hold_name, written_sources};
+pub use writers::{Hold, SHARED_LABEL, Writer, hold_name, may_be_twins, written_sources};

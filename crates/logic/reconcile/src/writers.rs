@@ -45,6 +45,16 @@ fn is_socket(path: &str) -> bool {
     std::path::Path::new(path).extension().is_some_and(|it| it == "sock")
 }
 
+/// Returns whether the names of two services in different projects suggest one file. A preview such as
+/// `shop-pr-7` is named after its project, and its branch may have renamed the service.
+pub fn may_be_twins(one: &Definition, other: &Definition) -> bool {
+    let extends =
+        |long: &str, short: &str| long.strip_prefix(short).is_some_and(|it| it.starts_with('-'));
+    let (one, other) = (&one.meta, &other.meta);
+
+    one.name == other.name || extends(&one.group, &other.group) || extends(&other.group, &one.group)
+}
+
 /// The volumes and host directories that an object writes to.
 pub struct Writer<'a> {
     definition: &'a Definition,
@@ -154,7 +164,7 @@ impl<'a> Writer<'a> {
             let image = it.spec.image.replace('_', "-");
             image.strip_prefix(&prefix).map_or_else(|| image.clone(), str::to_owned)
         };
-        let is_twin = self.definition.meta.name == other.definition.meta.name
+        let is_twin = may_be_twins(self.definition, other.definition)
             && (self.spec.image == other.spec.image || image(self) == image(other));
         if !is_twin || is_labelled(self.spec) || is_labelled(other.spec) {
             return None;

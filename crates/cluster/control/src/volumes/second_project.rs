@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_model::{Definition, Kind, ObjectKey, Spec, annotations::DOCKER_REQUEST};
-use smr_reconcile::{SHARED_LABEL, Writer};
+use smr_reconcile::{SHARED_LABEL, Writer, may_be_twins};
 use smr_state::Revision;
 
 use crate::{ApplyRequest, Control, Error};
@@ -91,7 +91,7 @@ impl Control {
     ) -> Result<(), Error> {
         let Some(writer) = Writer::new(definition, volumes) else { return Ok(()) };
 
-        for other in foreign.filter(|it| it.meta.name == definition.meta.name) {
+        for other in foreign.filter(|it| may_be_twins(it, definition)) {
             let Some(twin) = Writer::new(other, volumes) else { continue };
             let Some((index, path)) = writer.directory_of_twin(&twin) else { continue };
 

@@ -83,6 +83,7 @@ async fn a_second_project_from_one_file_needs_the_label_to_write_to_the_same_dir
 
     let refused = apply(&it, "preview", &service("db", &on(1))).await.unwrap();
     assert!(refused.contains("io.smr.shared-volumes"), "{refused}");
+    assert!(apply(&it, "shop-pr-7", &service("renamed", &on(1))).await.is_some());
     for (project, text) in [
         ("reader", service("db", "volumes: ['/srv/rows:/data:ro']")),
         ("other-file", service("archiver", &on(1))),
