@@ -195,9 +195,9 @@ fn every_node_answers_with_the_clients_address_behind_firewalls() {
     in_network(rig[3].namespace(), || ask_tcp(socket_address(&rig, 1, 7002)).unwrap());
     assert!(!cluster[1].log().contains("changed in `input`"), "DNS rules went into our own table");
     // Ports 80 and 443 are sockets of the node, so the firewalls apply to them.
-    cluster[1]
-        .apply(&idle_containers("client", &[1], "routes: [{host: a.test, tls: off}]"))
-        .unwrap();
+    let routed = idle_containers("client", &[1], "routes: [{host: a.test, tls: off}]");
+    let failure = cluster[1].apply(&routed).unwrap_err().to_string();
+    assert!(failure.contains("no visitor gets in"), "{failure}");
     wait_for_net_status(&cluster, 1, "ufw allow 80/tcp");
     wait_for_net_status(&cluster, 2, "blocks 80/tcp and 443/tcp");
     wait_for_net_status(&cluster, 3, "blocks 80/tcp and 443/tcp");
@@ -274,8 +274,9 @@ fn ports_pass_firewalld_and_routes_name_its_command() {
     wait_for_host_states(&rig, before);
 
     let redirect = "routes: [{host: a.test, redirect: b.test, tls: 'off'}]";
-    cluster[1].apply(&web(&format!("{PORTS}\n  {redirect}"))).unwrap();
+    let failure = cluster[1].apply(&web(&format!("{PORTS}\n  {redirect}"))).unwrap_err();
     let command = "firewall-cmd --permanent --add-port=80/tcp && firewall-cmd --reload";
+    assert!(failure.to_string().contains(command), "{failure}");
     for (host, firewall) in (1..).zip(&firewalls) {
         let get = || curl(client, &rig, host, &["-w", "%{redirect_url}", "http://a.test/"]);
         wait_for_net_status(&cluster, host, command);
