@@ -62,7 +62,13 @@ fn shipped(object: &DecryptedObject, pushed: &PushedImages) -> Vec<String> {
 fn found_on(object: &DecryptedObject, nodes: &BTreeSet<u64>) -> Vec<String> {
     let mut found = Vec::new();
     for (tag, images) in &object.inputs.recorded.0 {
-        let local = images.0.iter().filter(|it| it.digest.is_empty() && !it.id.is_empty());
+        // The containerd image store gives every image its id as a digest. Only a registry's answer at
+        // the apply then tells a pulled one.
+        let is_in_registry = object.inputs.platforms.contains_key(tag);
+        let local = images.0.iter().filter(|it| {
+            !it.id.is_empty()
+                && (it.digest.is_empty() || (it.digest.ends_with(&it.id) && !is_in_registry))
+        });
         let there = local.filter(|it| it.node.is_some_and(|node| nodes.contains(&node)));
         found.extend(there.map(|it| format!("{tag}@{}", it.id)));
     }
