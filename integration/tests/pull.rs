@@ -222,7 +222,9 @@ fn an_unchanged_tag_costs_no_pull_and_a_registry_without_a_digest_fails_the_comm
     node.apply(&always(&image)).unwrap();
 
     let asked = registry.log().len();
-    assert!(apply(&node, &always(&image)).contains("unchanged"));
+    let file = node.file("app.yaml", &always(&image)).unwrap();
+    let again = node.smrctl(&["apply", &file]).unwrap();
+    assert!(again.code == 0 && format!("{again:?}").contains("app: unchanged"), "{again:?}");
     wait("the registry's log", LIMIT, || {
         let log = registry.log().split_off(asked);
         assert!(!log.contains("GET /v2/pull/app/manifests"), "{log}");
@@ -240,7 +242,6 @@ fn an_unchanged_tag_costs_no_pull_and_a_registry_without_a_digest_fails_the_comm
     assert!(message.contains("image not found in the registry"), "{message}");
 
     registry.stop().unwrap();
-    let file = node.file("app.yaml", &always(&image)).unwrap();
     for command in [&["apply", &file][..], &["restart", "--pull", "containers/pull/app"]] {
         let message = refusal(command);
         assert!(message.contains("the registry could not be reached"), "{message}");

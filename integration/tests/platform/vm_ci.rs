@@ -12,7 +12,7 @@ const IMAGE: &str = "smr-examples/busybox:1";
 
 /// Starts the job's container from the machine's own programs.
 const START_JOB: &str = "cd / && tar -c bin sbin lib lib64 | docker import - job && docker run -d --name job \
-    --privileged --init --network none -v /usr:/usr:ro -v /etc:/etc -v /root:/root -v /var/lib/docker \
+    --privileged --network none -v /usr:/usr:ro -v /etc:/etc -v /root:/root -v /var/lib/docker \
     --tmpfs /run --tmpfs /tmp job sleep 3600";
 
 const START_ENGINE: &str = "docker exec -d job dockerd --bridge none --iptables=false";
