@@ -14,7 +14,7 @@ use smr_agent::{CLUSTER, NodeNetwork};
 use smr_config::Config;
 use smr_control::{Control, NetworkState};
 use smr_host_net::HostNet;
-use smr_mesh::{Plan, TransitPath, is_transit_range};
+use smr_mesh::{Plan, Problem, TransitPath, is_transit_range};
 use smr_model::TroubleSubject;
 use smr_overlay::device::PeerStatus;
 use smr_wire::{NetworkDns, NetworkLease, NetworkPeer, NetworkPort, NetworkStatus};
@@ -388,7 +388,11 @@ impl NetworkShared {
         let mut problems: Vec<String> =
             own.problems.values().flatten().chain(&state.problems).cloned().collect();
         problems.extend(vip_problems);
-        problems.extend(own.plan.problems.iter().map(ToString::to_string));
+        // Without a device every node is unreachable, and the device's problem says so already.
+        let lacks_device = own.problems.get("device").is_some_and(|it| !it.is_empty());
+        let is_consequence = |it: &&Problem| lacks_device && matches!(it, Problem::Unreachable(_));
+        let of_plan = own.plan.problems.iter().filter(|it| !is_consequence(it));
+        problems.extend(of_plan.map(ToString::to_string));
         problems.extend(peers.iter().filter(|peer| never_replied(peer)).map(blocked_port_message));
         NetworkStatus {
             node: control.node_name().to_owned(),
