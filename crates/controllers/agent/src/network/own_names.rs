@@ -3,7 +3,7 @@
 //! The engine answers a container's query before the node does, and knows the names on an external
 //! network. Any container there can thus take the name `db` from the project. Two measures prevent that:
 //!
-//! - The engine is told to hide the project's names on that network. This works for every program, but
+//! - Docker links hide the project's names on that network. This works for every program, but
 //!   only for the services that exist when the container is created.
 //! - The engine does not know `db.GROUP.NETWORK.svc.private`, so programs try that first, which `ndots:1`
 //!   achieves. But with the DNS option `ndots`, the engine forwards no bare names, on which nginx's
