@@ -15,12 +15,13 @@ pub struct ReleasedCommit {
 }
 
 /// All releases, oldest first.
-pub const RELEASES: [ReleasedCommit; 5] = [
+pub const RELEASES: [ReleasedCommit; 6] = [
     ReleasedCommit { hash: "170e0246e70600ba1a00ad8081be002ac688ccf4" },
     ReleasedCommit { hash: "aa7979690a7811a9ef060e4f95de3282653c70ee" },
     ReleasedCommit { hash: "198f035e6082fda1805a790a08d531e864dc66d5" },
     ReleasedCommit { hash: "6f08f859dbd0bef34bb582dda22a509864089193" },
     ReleasedCommit { hash: "58640030cd527fc6473557aa7707408130c54e38" },
+    ReleasedCommit { hash: "7f7816cfa5507276eb7c7998f0575cb7e0ee4750" },
 ];
 
 impl ReleasedCommit {
@@ -34,6 +35,11 @@ impl ReleasedCommit {
     /// Returns the first seven digits of the hash.
     pub fn name(self) -> &'static str {
         &self.hash[..7]
+    }
+
+    /// Returns whether it is the newest one, the only one that works together with the current binary.
+    pub fn is_previous(self) -> bool {
+        RELEASES.last() == Some(&self)
     }
 
     /// Returns whether a test is in a module `from_NAME`, which says that it needs this binary.

@@ -1,5 +1,5 @@
-//! Backward compatibility with every release: its data directory, backup and exported contexts,
-//! and its commands, flags, `smr.toml` keys, API routes and payloads, and metrics.
+//! Backward compatibility: the data directory, backup and exported contexts of every release, and the
+//! commands, flags, `smr.toml` keys, API routes and payloads, and metrics of the previous one.
 //!
 //! A release's fixtures are in a directory named after its commit; `make.sh` generates them with a
 //! given binary.
@@ -16,6 +16,9 @@ use answers::{Answers, MissingValue, Shapes, shapes};
 use opened::{Clock, Fixtures, ReleasedDataNode};
 use serde_json::Value;
 use smr_integration::{RELEASES, ReleasedCommit, wait};
+
+/// The only release with lists of its interfaces. They include all that earlier releases had.
+const PREVIOUS: Fixtures = ALL[ALL.len() - 1];
 
 /// Queries about stored data, whose results must never change.
 const STORED: &[&str] = &[
@@ -111,9 +114,7 @@ fn opened(fixtures: Fixtures, clock: Clock) -> ReleasedDataNode {
 
 fn a_released_data_directory_opens_with_everything_in_it(fixtures: Fixtures) {
     let Some(clock) = Clock::at(fixtures.time) else { return };
-    let node = opened(fixtures, clock);
-    compare(&node);
-    promises::metrics(&node);
+    compare(&opened(fixtures, clock));
 }
 
 fn the_log_and_the_snapshot_of_a_release_are_enough(fixtures: Fixtures) {
@@ -166,8 +167,15 @@ fn every_released_key_belongs_to_one_table(fixtures: Fixtures) {
     keys::check(fixtures);
 }
 
-fn commands_settings_and_routes_of_the_release_are_still_there(fixtures: Fixtures) {
-    promises::references(fixtures);
+#[test]
+fn commands_settings_and_routes_of_the_previous_release_are_still_there() {
+    promises::references(PREVIOUS);
+}
+
+#[test]
+fn the_metrics_of_the_previous_release_are_still_there() {
+    let Some(clock) = Clock::at(PREVIOUS.time) else { return };
+    promises::metrics(&opened(PREVIOUS, clock));
 }
 
 /// Generates the tests for each release.
@@ -183,9 +191,10 @@ macro_rules! tests {
                 a_released_backup_is_restored_with_everything_in_it
                 released_contexts_are_imported_and_accepted
                 every_released_key_belongs_to_one_table
-                commands_settings_and_routes_of_the_release_are_still_there
             );
         })*
+
+        const ALL: &[Fixtures] = &[$(Fixtures { release: $release, time: $time }),*];
 
         #[test]
         fn every_release_has_fixtures() {
@@ -206,4 +215,5 @@ tests! {
     of_198f035 "198f035" "@2026-12-28 12:00:00",
     of_6f08f85 "6f08f85" "@2026-12-30 12:00:00",
     of_5864003 "5864003" "@2027-01-03 12:00:00",
+    of_7f7816c "7f7816c" "@2027-01-06 12:00:00",
 }

@@ -287,3 +287,4 @@ tests!(from_aa79796, "aa79796", a_compose_file_of_the_release_is_applied_again);
 tests!(from_198f035, "198f035", a_compose_file_of_the_release_is_applied_again);
 tests!(from_6f08f85, "6f08f85", a_compose_file_of_the_release_is_applied_again);
 tests!(from_5864003, "5864003", a_compose_file_of_the_release_is_applied_again);
+tests!(from_7f7816c, "7f7816c", a_compose_file_of_the_release_is_applied_again);

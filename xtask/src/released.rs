@@ -17,10 +17,6 @@ use crate::{
     run::{cargo, output, run, say, timed},
 };
 
-/// The version line in the release's manifest. It is replaced, because cargo would confuse packages
-/// that have the current version.
-const VERSION: &str = "\nversion = \"0.1.0\"\n";
-
 /// Builds the named releases, or all of them.
 pub(crate) fn released(names: &[&str]) -> Result<()> {
     let named = names.iter().copied().map(ReleasedCommit::named).collect::<Result<Vec<_>>>()?;
@@ -40,7 +36,8 @@ pub(crate) fn ensure(release: ReleasedCommit, target: Option<PathBuf>) -> Result
         let folder = place.parent().context("it is in a folder")?;
         let source = folder.join("source");
         unpack(release, &source)?;
-        build(&source, &target)?;
+        let version = rename_version(release, &source)?;
+        build(&source, &target, &version)?;
         let unfinished = folder.join("smr.part");
         let built = target.join("debug/smr");
         // Symbols make up most of its size and are not needed.
@@ -92,14 +89,26 @@ fn unpack(release: ReleasedCommit, source: &Path) -> Result<()> {
     let pipe = archive.stdout.take().context("git has an output")?;
     let unpacked = Command::new("tar").arg("-x").arg("-C").arg(source).stdin(pipe).status()?;
     ensure!(archive.wait()?.success() && unpacked.success(), "cannot unpack commit {hash}");
-    let manifest = source.join("Cargo.toml");
-    let text = fs::read_to_string(&manifest)?;
-    ensure!(text.contains(VERSION), "`{}` has another version", manifest.display());
-    let own = format!("\nversion = \"0.1.0-{}\"\n", release.name());
-    Ok(fs::write(manifest, text.replacen(VERSION, &own, 1))?)
+    Ok(())
 }
 
-fn build(source: &Path, target: &Path) -> Result<()> {
+/// Gives the packages a version of their own, because cargo would confuse them with the current
+/// ones. Returns the version that they had.
+fn rename_version(release: ReleasedCommit, source: &Path) -> Result<String> {
+    let manifest = source.join("Cargo.toml");
+    let text = fs::read_to_string(&manifest)?;
+    let version = text
+        .lines()
+        .find_map(|line| line.strip_prefix("version = \"")?.strip_suffix('"'))
+        .with_context(|| format!("`{}` has no version", manifest.display()))?;
+
+    let line = |version: &str| format!("\nversion = \"{version}\"\n");
+    let own = format!("{version}-{}", release.name());
+    fs::write(&manifest, text.replacen(&line(version), &line(&own), 1))?;
+    Ok(version.to_owned())
+}
+
+fn build(source: &Path, target: &Path, version: &str) -> Result<()> {
     // Building an example unifies dependency features across the workspace, including those of
     // tests.
     let what = ["build", "--quiet", "--workspace", "--bin", "smr", "--example", "smr-next"];
@@ -112,6 +121,6 @@ fn build(source: &Path, target: &Path) -> Result<()> {
         .env("CARGO_TARGET_DIR", target)
         .env("CARGO_INCREMENTAL", "0")
         .env("CARGO_PROFILE_DEV_DEBUG", "false")
-        .env("SMR_BUILD_VERSION", "0.1.0");
+        .env("SMR_BUILD_VERSION", version);
     run(&mut command)
 }

@@ -181,19 +181,23 @@ mod from_6f08f85 {
     }
 }
 
-mod from_5864003 {
+mod from_7f7816c {
     use super::*;
-    use crate::judge::Rule;
 
     #[test]
     fn a_generated_sequence_passes_after_an_upgrade() {
         let Some(campaign) = campaign(Engines::Memory) else { return };
         let upgrades =
-            |sequence: &Sequence| sequence.release().is_some_and(|old| old.name() == "5864003");
+            |sequence: &Sequence| sequence.release().is_some_and(|old| old.name() == "7f7816c");
         let sequence =
             (smr_testkit::seed()..).take(1000).map(Sequence::generate).find(upgrades).unwrap();
         campaign.run(&[sequence]).unwrap();
     }
+}
+
+mod from_5864003 {
+    use super::*;
+    use crate::judge::Rule;
 
     #[test]
     fn the_judge_finds_unreported_outages_and_false_alarms() {

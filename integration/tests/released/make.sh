@@ -6,7 +6,7 @@
 # It needs an engine ($DOCKER_SOCKET) with the image `smr-examples/busybox:1`, which `cargo xtask up` brings, and
 # root for the network between containers. What the program answers, and the lists of its commands, settings,
 # routes and metrics, are written by the tests themselves, with the `docs` of the release checked out:
-#   SMR_BIN=PROGRAM cargo test --workspace --test integration released::of_$RELEASE     # until nothing is written any more
+#   SMR_BIN=PROGRAM cargo test --workspace --test integration released::     # until nothing is written any more
 set -euo pipefail
 program=$(realpath "$1")
 release=$(dirname "$(realpath "$0")")/${RELEASE:?the name of the release}
