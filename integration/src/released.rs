@@ -1,11 +1,11 @@
 //! The binaries of earlier releases, for upgrade tests. `cargo xtask` builds each once from the
 //! repository's history and caches it.
 
-use std::{fs, path::PathBuf};
+use std::{fs, os::unix::fs::symlink, path::PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::{cache::cache_dir, docker_version::test_name};
+use crate::{Cluster, Node, cache::cache_dir, docker_version::test_name, smr_binary};
 
 /// A commit that counts as a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,11 +37,6 @@ impl ReleasedCommit {
         &self.hash[..7]
     }
 
-    /// Returns whether it is the newest one, the only one that works together with the current binary.
-    pub fn is_previous(self) -> bool {
-        RELEASES.last() == Some(&self)
-    }
-
     /// Returns whether a test is in a module `from_NAME`, which says that it needs this binary.
     pub fn is_needed_by(self, test: &str) -> bool {
         test.split("::").any(|part| part.strip_prefix("from_") == Some(self.name()))
@@ -65,4 +60,37 @@ pub fn released_binary(name: &str) -> Result<PathBuf> {
     fs::canonicalize(&place).with_context(|| {
         format!("no binary at `{}`; run `cargo xtask released {name}`", place.display())
     })
+}
+
+impl Node<'_> {
+    /// Replaces the binary of a stopped node, and its clients, with the current one.
+    pub fn install_current_programs(&self) -> Result<()> {
+        let current = smr_binary()?;
+        for name in ["smrctl", "smrmgr"] {
+            let link = self.dir().join("bin").join(name);
+            fs::remove_file(&link)?;
+            symlink(&current, link)?;
+        }
+        self.install_private_binary(&current).map(drop)
+    }
+}
+
+impl Cluster<'_> {
+    /// Upgrades all nodes in one step, as the upgrade notes describe it for older releases.
+    pub fn upgrade_at_once(&mut self) -> Result<()> {
+        let numbers: Vec<u32> = (1..=self.nodes().len() as u32).collect();
+        self[1].ok(&["cluster", "settings", "down_after=10m"])?;
+
+        for &number in &numbers {
+            self.node(number).stop()?;
+        }
+        for node in self.nodes() {
+            node.install_current_programs()?;
+        }
+        numbers.iter().try_for_each(|&number| self.node(number).spawn())?;
+        numbers.iter().try_for_each(|&number| self.node(number).wait_ready())?;
+        self.wait_ready()?;
+
+        self[1].ok(&["cluster", "settings", "down_after=default"]).map(drop)
+    }
 }

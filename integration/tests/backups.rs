@@ -182,7 +182,7 @@ mod from_6f08f85 {
         sh(&node, replica, "cd /data; mkdir cache; echo kept > cache/file; echo released > file")?;
         operate(&node, "backup", "shop/files", &[])?;
         node.stop()?;
-        node.install_private_binary(&smr_binary()?)?;
+        node.install_current_programs()?;
         node.restart()?;
         operate(&node, "check", "shop/files", &[])?;
         operate(&node, "backup", "shop/files", &[])?;

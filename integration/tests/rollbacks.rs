@@ -113,7 +113,7 @@ fn a_rollback_ends_a_rollout_that_a_user_has_paused() {
 }
 
 mod from_198f035 {
-    use smr_integration::{released_binary, smr_binary};
+    use smr_integration::released_binary;
 
     use super::*;
 
@@ -134,8 +134,7 @@ mod from_198f035 {
         let running = fail_a_release(&rig, &cluster);
         assert!(cluster[1].ok(&["get", WEB]).unwrap().contains("BUILD=broken"));
 
-        cluster[1].ok(&["upgrade", smr_binary().unwrap().to_str().unwrap()]).unwrap();
-        cluster.wait_ready().unwrap();
+        cluster.upgrade_at_once().unwrap();
         assert_good_is_in_force(&rig, &cluster, &running);
     }
 }

@@ -240,16 +240,15 @@ volumes: {db: }")?;
     Ok(())
 }
 
-mod from_5864003 {
+mod from_7f7816c {
     use smr_integration::released_binary;
 
     use super::*;
-    use crate::backups::wait_output;
 
     #[test]
     fn a_migration_outlasts_an_upgrade_and_each_client_works_with_each_node() -> Result<()> {
         let Some(rig) = Rig::require(4) else { return Ok(()) };
-        let (released, current) = (released_binary("5864003")?, smr_binary()?);
+        let (released, current) = (released_binary("7f7816c")?, smr_binary()?);
         let mut cluster = Cluster::prepare_binary(&rig, &released, "")?.without_last().start()?;
         let developer = Developer::new(&rig[4], &current, &cluster[1])?;
 
@@ -286,6 +285,13 @@ mod from_5864003 {
         assert_eq!((page(&rig, 1)?, migrations(&developer)?), ("3".to_owned(), "1 2 3".to_owned()));
         Ok(())
     }
+}
+
+mod from_5864003 {
+    use smr_integration::released_binary;
+
+    use super::*;
+    use crate::backups::wait_output;
 
     #[test]
     fn builds_saved_logs_and_the_audit_log_outlast_an_upgrade() -> Result<()> {
@@ -312,13 +318,14 @@ mod from_5864003 {
         })?;
 
         cluster.node(1).stop()?;
-        cluster[1].install_private_binary(&smr_binary()?)?;
+        cluster[1].install_current_programs()?;
         cluster.node(1).restart()?;
 
         wait_output(&cluster[1], &logs, "version 1", true)?;
         assert_eq!(cluster[1].ok(&["audit", "shop", "-o", "json"])?, audit);
         assert_eq!(cluster[1].containers("shop-")?, containers);
 
+        developer.ok(&format!("ln -sf {} ~/smrctl", smr_binary()?.display()))?;
         developer.ok("smrctl rollback shop --yes --wait")?;
         assert_eq!(page(&rig, 1)?, "1");
         assert_eq!(migrations(&developer)?, "1 2");

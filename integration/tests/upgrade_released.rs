@@ -1,9 +1,11 @@
-//! A node-by-node upgrade from each release to the current binary. Containers keep running;
-//! volumes, networks and objects are unchanged.
+//! Upgrades to the current binary: node by node from the previous release, and in one step from
+//! older ones. Containers keep running; volumes, networks and objects are unchanged.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    os::unix::fs::symlink,
+    path::Path,
     time::Duration,
 };
 
@@ -183,7 +185,7 @@ fn a_single_node_of_the_release_is_upgraded_in_place(release: &str) {
 
     // Upgrade as a package does: stop, replace the binary, start.
     node.stop().unwrap();
-    node.install_private_binary(&smr_binary().unwrap()).unwrap();
+    node.install_current_programs().unwrap();
     node.restart().unwrap();
     node.apply(OBJECTS).unwrap();
     assert_eq!(told(&node), message);
@@ -194,21 +196,79 @@ fn a_single_node_of_the_release_is_upgraded_in_place(release: &str) {
     assert_eq!(told(&node).1, message.1);
 }
 
-fn a_cluster_of_the_release_is_upgraded_node_by_node(release: &str) {
-    let Some(rig) = Rig::require(3) else { return };
+/// Starts three nodes of a release, which run [`OBJECTS`].
+fn cluster_of<'rig>(rig: &'rig Rig, release: &str) -> Cluster<'rig> {
     let released = released_binary(release).unwrap();
     let extra = "[telemetry]\nlisten = [\"127.0.0.1:9443\"]\n";
-    let mut cluster = Cluster::prepare_binary(&rig, &released, extra).unwrap();
-    for number in 1..=3 {
-        cluster.node(number).install_private_binary(&released).unwrap();
+    let cluster = Cluster::prepare_binary(rig, &released, extra).unwrap();
+    for node in cluster.nodes() {
+        node.install_private_binary(&released).unwrap();
     }
-    cluster.bootstrap().unwrap();
-    for number in 2..=3 {
-        cluster.node(number).restart().unwrap();
-    }
-    cluster.wait_ready().unwrap();
+
+    let cluster = cluster.start().unwrap();
     cluster.wait_voters(3).unwrap();
     cluster[1].apply(OBJECTS).unwrap();
+    cluster
+}
+
+fn a_cluster_of_the_release_is_upgraded_in_one_step(release: &str) {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = cluster_of(&rig, release);
+    let hosts = || rig.hosts().iter().map(|host| on(host)).collect::<Vec<_>>();
+    let (kept, message) = (hosts(), told(&cluster[1]));
+
+    cluster.upgrade_at_once().unwrap();
+    cluster[2].apply(OBJECTS).unwrap();
+
+    for number in 1..=3 {
+        assert_eq!(told(&cluster[number]), message, "at node {number}");
+    }
+    assert_eq!(hosts(), kept);
+}
+
+fn the_release_and_the_current_binary_refuse_each_other(release: &str) {
+    const REFUSAL: &str = "is older than smr";
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = cluster_of(&rig, release);
+    let smrctl = |node: &Node<'_>, binary: &Path, line: &str| {
+        let link = node.dir().join("bin/smrctl");
+        fs::remove_file(&link).unwrap();
+        symlink(binary, link).unwrap();
+        node.smrctl(&line.split(' ').collect::<Vec<_>>()).unwrap()
+    };
+    let (old, new) = (released_binary(release).unwrap(), smr_binary().unwrap());
+
+    for line in ["ps", "remove configuration/old/settings", "exec containers/old/old-db-1 -- true"]
+    {
+        let refused = smrctl(&cluster[1], &new, line);
+        assert!(refused.code != 0 && refused.stderr.contains(REFUSAL), "{line}: {refused:?}");
+    }
+    assert_eq!(smrctl(&cluster[1], &old, "get configuration/old/settings").code, 0);
+
+    for number in 1..=3 {
+        cluster.node(number).stop().unwrap();
+    }
+    for number in 1..=2 {
+        cluster[number].install_current_programs().unwrap();
+        cluster.node(number).spawn().unwrap();
+    }
+    for number in 1..=2 {
+        cluster.node(number).wait_ready().unwrap();
+    }
+    let refused = smrctl(&cluster[1], &old, "ps");
+    assert!(refused.code != 0 && refused.stderr.contains(REFUSAL), "{refused:?}");
+
+    cluster.node(3).spawn().unwrap();
+    wait("the refusal in the log of the old node", LIMIT, || {
+        let log = cluster[3].log();
+        if log.contains(&format!("node `n3` {REFUSAL}")) { Ok(()) } else { Err(log) }
+    })
+    .unwrap();
+}
+
+fn a_cluster_of_the_release_is_upgraded_node_by_node(release: &str) {
+    let Some(rig) = Rig::require(3) else { return };
+    let mut cluster = cluster_of(&rig, release);
     let hosts = || rig.hosts().iter().map(|host| on(host)).collect::<Vec<_>>();
     let (kept, message, counted) = (hosts(), told(&cluster[1]), metrics(&rig[1]));
 
@@ -226,6 +286,10 @@ fn a_cluster_of_the_release_is_upgraded_node_by_node(release: &str) {
         assert_eq!(told(&cluster[number]), message, "at node {number}");
     }
     assert_eq!(hosts(), kept);
+    // So far the clients were those of the release. The current one upgrades the other nodes.
+    let link = cluster[2].dir().join("bin/smrctl");
+    fs::remove_file(&link).unwrap();
+    symlink(new, link).unwrap();
     cluster[2].ok(&["upgrade", new]).unwrap();
     cluster.wait_ready().unwrap();
 
@@ -254,24 +318,19 @@ fn a_compose_file_of_the_release_is_applied_again(release: &str) {
     assert_eq!(kept.containers.len(), 4);
 
     node.stop().unwrap();
-    node.install_private_binary(&smr_binary().unwrap()).unwrap();
+    node.install_current_programs().unwrap();
     node.restart().unwrap();
     let printed = node.ok(&["apply", "--wait", &file]).unwrap();
     assert_eq!(on(&lab), kept, "{printed}");
 }
 
-/// Generates the tests for a release: the two for all releases, and those named.
+/// Generates the tests for a release: the one for all releases, and those named.
 macro_rules! tests {
     ($module:ident, $release:literal $(, $more:ident)*) => {
         mod $module {
             #[test]
             fn a_single_node_of_the_release_is_upgraded_in_place() {
                 super::a_single_node_of_the_release_is_upgraded_in_place($release);
-            }
-
-            #[test]
-            fn a_cluster_of_the_release_is_upgraded_node_by_node() {
-                super::a_cluster_of_the_release_is_upgraded_node_by_node($release);
             }
 
             $(#[test]
@@ -282,9 +341,35 @@ macro_rules! tests {
     };
 }
 
-tests!(from_170e024, "170e024");
-tests!(from_aa79796, "aa79796", a_compose_file_of_the_release_is_applied_again);
-tests!(from_198f035, "198f035", a_compose_file_of_the_release_is_applied_again);
-tests!(from_6f08f85, "6f08f85", a_compose_file_of_the_release_is_applied_again);
-tests!(from_5864003, "5864003", a_compose_file_of_the_release_is_applied_again);
-tests!(from_7f7816c, "7f7816c", a_compose_file_of_the_release_is_applied_again);
+tests!(from_170e024, "170e024", a_cluster_of_the_release_is_upgraded_in_one_step);
+tests!(
+    from_aa79796,
+    "aa79796",
+    a_cluster_of_the_release_is_upgraded_in_one_step,
+    a_compose_file_of_the_release_is_applied_again
+);
+tests!(
+    from_198f035,
+    "198f035",
+    a_cluster_of_the_release_is_upgraded_in_one_step,
+    a_compose_file_of_the_release_is_applied_again
+);
+tests!(
+    from_6f08f85,
+    "6f08f85",
+    a_cluster_of_the_release_is_upgraded_in_one_step,
+    a_compose_file_of_the_release_is_applied_again
+);
+tests!(
+    from_5864003,
+    "5864003",
+    a_cluster_of_the_release_is_upgraded_in_one_step,
+    a_compose_file_of_the_release_is_applied_again,
+    the_release_and_the_current_binary_refuse_each_other
+);
+tests!(
+    from_7f7816c,
+    "7f7816c",
+    a_cluster_of_the_release_is_upgraded_node_by_node,
+    a_compose_file_of_the_release_is_applied_again
+);

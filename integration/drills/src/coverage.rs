@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt};
 
 use crate::{
     applications::{APPLICATIONS, Application},
-    operations::{OPERATIONS, Operation, UPGRADE, release_of, was_deployable},
+    operations::{OPERATIONS, Operation, UPGRADE, was_deployable},
     sequence::Sequence,
     ways::Way,
 };
@@ -21,9 +21,8 @@ pub(crate) fn combinations() -> impl Iterator<Item = Combination> {
     let all = OPERATIONS
         .iter()
         .flat_map(move |operation| services().map(move |(way, it)| (*operation, way, it)));
-    let existed = |way, application| was_deployable(release_of(u32::MAX), way, application);
     all.filter(move |(operation, way, it)| {
-        operation.applies_to(*way, it) && (**operation != UPGRADE || existed(*way, it))
+        operation.applies_to(*way, it) && (**operation != UPGRADE || was_deployable(*way, it))
     })
 }
 
@@ -48,12 +47,8 @@ impl Coverage {
             for operation in operations.clone() {
                 self.0.extend(earlier.iter().map(|first| pair_name(first, "then", operation)));
                 for project in &sequence.projects {
-                    let is_old = |release| {
-                        project
-                            .applications
-                            .iter()
-                            .all(|it| was_deployable(release, project.way, it))
-                    };
+                    let is_old =
+                        |_| project.applications.iter().all(|it| was_deployable(project.way, it));
                     if *operation == UPGRADE && !sequence.release().is_some_and(is_old) {
                         continue;
                     }

@@ -11,7 +11,6 @@ use crate::{
         data::{self, DATA_OPERATIONS},
         guard::GUARD,
         outage::{CALM, OUTAGE},
-        release_of,
         shipping::SHIP,
         was_deployable,
     },
@@ -58,7 +57,7 @@ impl Sequence {
             steps: Vec::new(),
         };
         if seed.is_multiple_of(UPGRADE_EVERY) {
-            sequence.begin_with_upgrade(&mut random, (seed / UPGRADE_EVERY % VARIANTS) as u32);
+            sequence.begin_with_upgrade(&mut random);
         }
         let place = random.below(STEPS);
         for index in 0..STEPS {
@@ -143,14 +142,23 @@ impl Sequence {
         sequence
     }
 
-    fn begin_with_upgrade(&mut self, random: &mut Random, variant: u32) {
-        let is_old = |way, it: &Application| was_deployable(release_of(variant), way, it);
-        if !self.projects.iter().any(|it| it.applications.iter().all(|own| is_old(it.way, own))) {
+    fn begin_with_upgrade(&mut self, random: &mut Random) {
+        if !self
+            .projects
+            .iter()
+            .any(|it| it.applications.iter().all(|own| was_deployable(it.way, own)))
+        {
             let mut old = project(random, "old", Way::Definitions, APPLICATIONS.get(1));
-            old.applications.retain(|it| is_old(Way::Definitions, it));
+            old.applications.retain(|it| was_deployable(Way::Definitions, it));
             self.projects.push(old);
         }
-        self.steps.push(Step { operation: &UPGRADE, target: None, during: None, node: 1, variant });
+        self.steps.push(Step {
+            operation: &UPGRADE,
+            target: None,
+            during: None,
+            node: 1,
+            variant: 0,
+        });
     }
 
     /// Returns a random step, with the wanted operation if there is one.

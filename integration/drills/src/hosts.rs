@@ -14,7 +14,6 @@ use smr_integration::{Node, RELEASES, Rig, wait};
 
 use crate::{
     judge::RECEIVER,
-    operations::FIRST_WITH_ALL_WAYS,
     operator::Operator,
     registry::{ADDRESS, Registry},
     setup::Setup,
@@ -150,7 +149,7 @@ impl<'a> Hosts<'a> {
             config += &format!("[telemetry]\nlisten = [\"{TELEMETRY}\"]\n");
         }
         let node = Node::prepare(host, binary, &config)?;
-        if RELEASES[FIRST_WITH_ALL_WAYS..].iter().any(|release| binary == release.binary_path()) {
+        if RELEASES.iter().any(|release| binary == release.binary_path()) {
             give_own_socket(&node)?;
         }
         self.nodes.entry(number).or_insert(node).restart()?;

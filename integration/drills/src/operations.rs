@@ -23,7 +23,7 @@ mod upgrade;
 use anyhow::Result;
 
 pub(crate) use self::broken_release::BROKEN_RELEASES;
-pub(crate) use self::upgrade::{FIRST_WITH_ALL_WAYS, UPGRADE, release_of, was_deployable};
+pub(crate) use self::upgrade::{PREVIOUS_RELEASE, UPGRADE, was_deployable};
 use crate::{
     applications::Application,
     drill::{Drill, Target},

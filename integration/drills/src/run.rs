@@ -215,8 +215,7 @@ fn play(
     }
     // What an old release cannot deploy follows its upgrade.
     let (first, later): (Vec<_>, Vec<_>) = sequence.projects.iter().partition(|plan| {
-        release
-            .is_none_or(|old| plan.applications.iter().all(|it| was_deployable(old, plan.way, it)))
+        release.is_none_or(|_| plan.applications.iter().all(|it| was_deployable(plan.way, it)))
     });
     let (upgrade, others) = sequence.steps.split_at(release.iter().count());
     for (plans, steps) in [(first, upgrade), (later, others)] {

@@ -9,11 +9,10 @@ use smr_integration::ReleasedCommit;
 use crate::{
     applications::{APPLICATIONS, Application},
     operations::{
-        OPERATIONS, Operation, UPGRADE,
+        OPERATIONS, Operation, PREVIOUS_RELEASE, UPGRADE,
         data::DATA_OPERATIONS,
         guard::GUARD,
         outage::{CALM, OUTAGE},
-        release_of,
         shipping::SHIP,
     },
     setup::Setup,
@@ -66,10 +65,7 @@ impl Sequence {
 
     /// Returns the release that the cluster begins with, if that is not the binary under test.
     pub(crate) fn release(&self) -> Option<ReleasedCommit> {
-        self.steps
-            .first()
-            .filter(|step| *step.operation == UPGRADE)
-            .map(|step| release_of(step.variant))
+        self.steps.first().filter(|step| *step.operation == UPGRADE).map(|_| PREVIOUS_RELEASE)
     }
 
     /// Returns an error if a step cannot be taken with these projects.

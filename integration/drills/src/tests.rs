@@ -167,7 +167,7 @@ fn generated_sequences_pass_on_real_hosts() {
     campaign.run(&generated(smr_testkit::size(1, 2), Sequence::generate_with_data)).unwrap();
 }
 
-mod from_6f08f85 {
+mod from_7f7816c {
     use super::*;
 
     #[test]
@@ -175,20 +175,15 @@ mod from_6f08f85 {
         let Some(campaign) = campaign(Engines::Real) else { return };
         campaign
             .run(&parse(&[
-                "shop=compose:cache; upgrade n1 v3; guard shop/cache; drain n1; restart-smr n3",
+                "shop=compose:cache; upgrade n1; guard shop/cache; drain n1; restart-smr n3",
             ]))
             .unwrap();
     }
-}
-
-mod from_7f7816c {
-    use super::*;
 
     #[test]
     fn a_generated_sequence_passes_after_an_upgrade() {
         let Some(campaign) = campaign(Engines::Memory) else { return };
-        let upgrades =
-            |sequence: &Sequence| sequence.release().is_some_and(|old| old.name() == "7f7816c");
+        let upgrades = |sequence: &Sequence| sequence.release().is_some();
         let sequence =
             (smr_testkit::seed()..).take(1000).map(Sequence::generate).find(upgrades).unwrap();
         campaign.run(&[sequence]).unwrap();

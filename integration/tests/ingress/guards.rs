@@ -1,11 +1,9 @@
-//! Single sign-on, maintenance, and guards on a node that is too old for them.
+//! Single sign-on and maintenance.
 
 use std::{path::Path, process::Command};
 
 use anyhow::{Result, ensure};
-use smr_integration::{
-    Cluster, CondaPackage, Lab, Node, Rig, browser::Browser, released_binary, smr_binary,
-};
+use smr_integration::{Cluster, CondaPackage, Lab, Node, Rig, browser::Browser};
 
 use super::{curl, guide_block, wait_for_text};
 
@@ -186,41 +184,4 @@ fn a_wait_names_an_auth_server_that_admits_strangers_and_fails_for_a_login_page(
         node.smrctl(&["status"]).map(|it| it.stdout).map_err(|it| it.to_string())
     });
     Ok(())
-}
-
-mod from_6f08f85 {
-    use super::*;
-
-    const SITE: &str = "name: shop
-services:
-  web: {image: busybox, command: httpd -f -h /etc, stop_signal: SIGKILL,
-    x-routes: [{host: open.test, tls: 'off'}, {host: admin.test, tls: 'off', allow: [192.0.2.1]}]}
-";
-
-    #[test]
-    fn a_guarded_route_stays_closed_when_a_node_returns_to_that_version() -> Result<()> {
-        let Some(lab) = Lab::require() else { return Ok(()) };
-        let mut node = Node::start(&lab, "")?;
-        node.apply(SITE)?;
-        let get = |host: &str| {
-            lab.curl(&["--no-fail", "-i", "-H", &format!("Host: {host}"), "http://127.0.0.1/hosts"])
-                .map_err(|it| it.to_string())
-        };
-        for (binary, is_old) in [(released_binary("6f08f85")?, true), (smr_binary()?, false)] {
-            node.stop()?;
-            node.install_private_binary(&binary)?;
-            node.restart()?;
-            wait_for_text("HTTP/1.1 200", || get("open.test"));
-            let page = get("admin.test").unwrap();
-            assert!(
-                page.starts_with(if is_old { "HTTP/1.1 503" } else { "HTTP/1.1 403" }),
-                "{page}"
-            );
-            assert_eq!(
-                node.apply(SITE).is_err_and(|it| it.to_string().contains("too old")),
-                is_old
-            );
-        }
-        Ok(())
-    }
 }

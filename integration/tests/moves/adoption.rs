@@ -1,13 +1,10 @@
 //! The data of an earlier release gets its identity during an upgrade, and nothing else changes.
 
 mod from_6f08f85 {
-    use std::{
-        fs,
-        os::unix::fs::{MetadataExt as _, symlink},
-    };
+    use std::{fs, os::unix::fs::MetadataExt as _};
 
     use anyhow::{Result, ensure};
-    use smr_integration::{BackupServer, Client, Cluster, Rig, released_binary, smr_binary};
+    use smr_integration::{BackupServer, Client, Cluster, Rig, released_binary};
 
     use crate::{
         backups::{operate, sh, snapshots, wait_output},
@@ -46,16 +43,6 @@ mod from_6f08f85 {
         ensure!(created.status.success(), "{created:?}");
         let bundle = String::from_utf8(created.stdout)?;
         cluster[1].ok(&["context", "import", "--name", "laptop", bundle.trim()]).map(drop)
-    }
-
-    fn upgrade(cluster: &mut Cluster<'_>, host: u32) -> Result<()> {
-        cluster.node(host).stop()?;
-        cluster.node(host).install_private_binary(&smr_binary()?)?;
-        let client = cluster[host].dir().join("bin/smrctl");
-        fs::remove_file(&client)?;
-        symlink(smr_binary()?, client)?;
-        cluster.node(host).restart()?;
-        cluster.wait_ready()
     }
 
     #[test]
@@ -106,15 +93,8 @@ mod from_6f08f85 {
             update_standby(client, "db")
         };
 
-        // The standby's node is still of the release.
         let before = settled(&cluster[1])?;
-        (1..=2).try_for_each(|host| upgrade(&mut cluster, host))?;
-        update_standby(&cluster[1], "db")?;
-        assert_eq!(state()?, before);
-        restore(&cluster[1])?;
-
-        let before = settled(&cluster[1])?;
-        upgrade(&mut cluster, 3)?;
+        cluster.upgrade_at_once()?;
         let client = &cluster[1];
         for printed in [apply_shop(client, "db")?, apply_site(client)?] {
             assert!(!printed.contains("updated"), "{printed}");

@@ -110,9 +110,7 @@ fn a_partitioned_node_stops_before_its_standby_takes_over() -> Result<()> {
 }
 
 mod from_6f08f85 {
-    use std::time::Duration;
-
-    use smr_integration::{pace, released_binary, smr_binary};
+    use smr_integration::released_binary;
 
     use super::*;
 
@@ -127,12 +125,7 @@ mod from_6f08f85 {
         wait_copies(&cluster[1], &["n2 standby"])?;
         sh(&cluster[1], "shop/shop-files-1", "echo released > /data/file")?;
         cluster[1].ok(&["job", "run", "shop/files/volume.standby", "--wait"])?;
-        for host in 1..=2 {
-            cluster.node(host).stop()?;
-            cluster.node(host).install_private_binary(&smr_binary()?)?;
-            cluster.node(host).restart()?;
-            cluster.wait_ready()?;
-        }
+        cluster.upgrade_at_once()?;
         cluster.node(3).kill()?;
         rig[3].power_off()?;
         wait_output(&cluster[1], &["node", "ls"], "down", true)?;
@@ -141,11 +134,19 @@ mod from_6f08f85 {
         assert_eq!(sh(&cluster[1], "shop/shop-files-1", "cat /data/file")?, "released\n");
         Ok(())
     }
+}
+
+mod from_7f7816c {
+    use std::time::Duration;
+
+    use smr_integration::{pace, released_binary, smr_binary};
+
+    use super::*;
 
     #[test]
     fn an_upgrade_in_the_middle_of_an_update_and_of_a_move_loses_no_row() -> Result<()> {
         let Some(rig) = Rig::require(3) else { return Ok(()) };
-        let mut cluster = Cluster::prepare_binary(&rig, &released_binary("6f08f85")?, "")?;
+        let mut cluster = Cluster::prepare_binary(&rig, &released_binary("7f7816c")?, "")?;
         cluster.bootstrap()?;
         (2..=3).try_for_each(|host| cluster.node(host).restart())?;
         cluster.wait_voters(3)?;

@@ -293,6 +293,10 @@ impl Service for NodeService {
         if is_served { Membership::Worker } else { Membership::Unknown }
     }
 
+    fn stored_level(&self, node: u64) -> Option<u32> {
+        self.control.feature_level(node).ok().flatten()
+    }
+
     async fn raft(&self, _: u64, rpc: Rpc) -> Result<Vec<u8>, ServiceError> {
         if !self.transport.allows(rpc.kind) {
             let text = format!(

@@ -7,6 +7,7 @@ use reqwest::ResponseBuilderExt as _;
 use rustls::{ClientConfig, RootCertStore};
 use smr_pki::{Alpn, Context, Credentials};
 use smr_wire::{ApiError, Code, ErrorBody};
+use tokio::sync::OnceCell;
 
 use crate::{
     endpoints::{Endpoints, PROBE_TIMEOUT},
@@ -48,6 +49,8 @@ pub struct Client {
     options: Options,
     /// Whether reads are served from the node's local copy.
     stale: bool,
+    /// Present if the node's version is checked, and set once that has passed.
+    version_check: Option<Arc<OnceCell<()>>>,
 }
 
 /// The transport for requests.
@@ -87,7 +90,7 @@ impl Client {
     }
 
     /// Like [`new`](Self::new), but turns to one of the `others` when its node accepts no connection.
-    /// `on_switch` is told both URLs.
+    /// `on_switch` is told both URLs. It [checks the node's version](Self::with_version_check).
     ///
     /// # Errors
     /// As for [`new`](Self::new).
@@ -102,7 +105,7 @@ impl Client {
         }
 
         let endpoints = Arc::new(Endpoints::new(context.api_url(), others, Box::new(on_switch)));
-        Ok(Self { endpoints, ..Self::new(context, options)? })
+        Ok(Self { endpoints, ..Self::new(context, options)? }.with_version_check())
     }
 
     /// Creates a client for the control API at `url` (`https://host:port`).
@@ -163,6 +166,7 @@ impl Client {
             endpoints,
             options,
             stale: false,
+            version_check: None,
         })
     }
 
@@ -188,6 +192,7 @@ impl Client {
             endpoints,
             options,
             stale: false,
+            version_check: None,
         })
     }
 
@@ -197,6 +202,16 @@ impl Client {
     #[must_use]
     pub fn with_stale_reads(&self, stale: bool) -> Self {
         Self { stale, ..self.clone() }
+    }
+
+    /// Makes every request fail if the node is older than the previous release.
+    #[must_use]
+    pub fn with_version_check(self) -> Self {
+        Self { version_check: Some(Arc::default()), ..self }
+    }
+
+    pub(crate) fn version_check(&self) -> Option<&OnceCell<()>> {
+        self.version_check.as_deref()
     }
 
     /// Returns a copy with a different response timeout.
@@ -240,7 +255,14 @@ impl Client {
         &self,
         request: reqwest::RequestBuilder,
     ) -> Result<reqwest::Response, Error> {
-        let request = request.build().map_err(|err| self.request_error(err))?;
+        self.execute_if_supported(request.build().map_err(|err| self.request_error(err))?).await
+    }
+
+    /// Like [`execute`](Self::execute), whatever the node's version.
+    pub(crate) async fn transmit(
+        &self,
+        request: reqwest::Request,
+    ) -> Result<reqwest::Response, Error> {
         match &self.transport {
             Transport::InProcess(connect) => {
                 let result = in_process::send(connect(), request).await;

@@ -21,7 +21,7 @@ use crate::{
     connection::{Transport, parse_error_body, rebased},
     dial::dial,
     error::{Cause, transport_error},
-    shared_connection::{SharedConnection, is_malformed},
+    shared_connection::SharedConnection,
 };
 
 /// The transport underneath the WebSocket.
@@ -94,9 +94,8 @@ impl Client {
             // A command forwards many ports at once, and one whose container does not read would stall the input of the others.
             if let Transport::Network { shared: Some(shared), .. } = self.transport()
                 && endpoint.route != endpoints::CONNECT_PORT.route
-                && let Some(session) = self.open_shared_session(shared, route, &url).await?
             {
-                return Ok(session);
+                return self.open_shared_session(shared, route, &url).await;
             }
 
             self.endpoints().connect(|base| self.connect_session(route, rebased(&url, base))).await
@@ -104,20 +103,24 @@ impl Client {
         .await
     }
 
-    /// Opens the websocket as a stream of HTTP/2 (RFC 8441). Returns `None` if the node is too old for that.
+    /// Opens the websocket as a stream of HTTP/2 (RFC 8441).
     async fn open_shared_session(
         &self,
         shared: &SharedConnection,
         route: &str,
         url: &reqwest::Url,
-    ) -> Result<Option<Exec>, Error> {
+    ) -> Result<Exec, Error> {
         let lost = |err: Cause| transport_error(self.url(), err, false);
         let turn = self.turn(shared).await?;
 
         let request = websocket_request(&rebased(url, turn.url()));
         let response = match turn.send(request.map_err(|err| lost(err.into()))?).await {
-            Err(err) if is_malformed(&*err) => return Ok(None),
-            response => response.map_err(lost)?,
+            Ok(response) => response,
+            Err(err) => {
+                // A node that is too old resets the stream.
+                self.check_node_version().await?;
+                return Err(lost(err));
+            }
         };
 
         if !response.status().is_success() {
@@ -128,7 +131,7 @@ impl Client {
 
         let stream = hyper::upgrade::on(response).await.map_err(|err| lost(err.into()))?;
         let stream: Box<dyn Io> = Box::new(TokioIo::new(stream));
-        Ok(Some(Exec::new(self.url(), Socket::from_raw_socket(stream, Role::Client, None).await)))
+        Ok(Exec::new(self.url(), Socket::from_raw_socket(stream, Role::Client, None).await))
     }
 
     /// Opens the websocket on a connection of its own.

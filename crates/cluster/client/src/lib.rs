@@ -21,6 +21,7 @@ mod images;
 mod in_process;
 mod leader_address;
 mod names;
+mod node_version;
 mod program_file;
 mod shared_connection;
 mod stream;

@@ -170,13 +170,6 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// Returns whether a node has refused a stream as malformed, and so has not acted on it.
-pub(crate) fn is_malformed(error: &(dyn StdError + 'static)) -> bool {
-    let mut causes = std::iter::successors(Some(error), |&cause| cause.source());
-    let refusal = causes.find_map(|cause| cause.downcast_ref::<h2::Error>());
-    refusal.is_some_and(|it| it.is_reset() && it.reason() == Some(h2::Reason::PROTOCOL_ERROR))
-}
-
 /// A stream that keeps the first TLS error that it reads.
 struct Observed<S> {
     stream: S,

@@ -28,7 +28,7 @@ impl ClusterAdmin<'_> {
     /// # Errors
     /// [`ClusterError::MayNotJoin`] for other roles, [`ClusterError::TokenRefused`],
     /// [`ClusterError::NodeNameTaken`], [`ClusterError::AlreadyMember`],
-    /// [`ClusterError::LacksFeature`], [`Error::OlderMember`] if a worker would be trusted,
+    /// [`ClusterError::OlderThanMembers`], [`Error::OlderMember`] if a worker would be trusted,
     /// [`ClusterError::NodeOnLoopback`], [`ClusterError::NoAuthorities`], [`ClusterError::Pki`].
     pub async fn join(
         self,
@@ -46,7 +46,7 @@ impl ClusterAdmin<'_> {
         self.control
             .update("member list", async |tx| {
                 let token = self.token_of(caller, now)?;
-                self.check_feature_level(request.feature_level).await?;
+                self.control.check_joining_level(request.feature_level)?;
                 let member = self.pending_member(tx, request, &key_id, token.as_ref(), now)?;
                 if member.role == NodeRole::Worker {
                     self.end_trust_in_workers().await?;

@@ -18,7 +18,6 @@ mod credentials;
 mod dashboard_links;
 mod data_key;
 mod expiry;
-mod features;
 mod force_new_cluster;
 mod forks;
 mod join;

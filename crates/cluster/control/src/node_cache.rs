@@ -9,11 +9,11 @@ use std::{
 use futures_util::FutureExt as _;
 use serde::Deserialize;
 use smr_keyspace::{MEMBERS, NODES, decode};
-use smr_model::Support;
+use smr_model::{DEFINITIONS_VERSION, NodeFeatures, PREVIOUS_LEVEL, Support};
 use smr_state::{EventKind, KeyValue};
 use smr_store::Watch;
 
-use crate::{Control, Error};
+use crate::{ClusterError, Control, Error};
 
 #[derive(Default)]
 pub(crate) struct KnownNodes {
@@ -41,7 +41,8 @@ impl KnownNodes {
         }
         let (names, id) = match (NODES.key_of(kv), MEMBERS.key_of(kv)) {
             (Some(id), _) => {
-                self.support.set(id, exists.then(|| decode(kv).unwrap_or_default()));
+                let features = || decode(kv).unwrap_or_else(|_| NodeFeatures::unreadable());
+                self.support.set(id, exists.then(features));
                 (&mut self.reported, id)
             }
             (None, Some(id)) => (&mut self.members, id),
@@ -74,6 +75,19 @@ impl NodeCache {
 }
 
 impl Control {
+    /// Returns the feature level in a node's status, from the local copy.
+    pub fn feature_level(&self, node: u64) -> Result<Option<u32>, Error> {
+        self.with_nodes(|nodes| nodes.support.level(node))
+    }
+
+    /// Refuses a node that would join with a lower level than the oldest member has, because the
+    /// cluster may already use what that node lacks.
+    pub fn check_joining_level(&self, level: u32) -> Result<(), Error> {
+        let lowest = self.with_nodes(|nodes| nodes.support.lowest_level())?;
+        let lowest = lowest.unwrap_or(DEFINITIONS_VERSION).max(PREVIOUS_LEVEL);
+        if level < lowest { Err(ClusterError::OlderThanMembers.into()) } else { Ok(()) }
+    }
+
     /// Calls `read` with the nodes of the local copy.
     pub(crate) fn with_nodes<T>(&self, read: impl FnOnce(&KnownNodes) -> T) -> Result<T, Error> {
         if self.pinned.is_some() {

@@ -177,7 +177,7 @@ impl fmt::Display for Alert {
 pub enum Refusal {
     /// The caller belongs to another cluster.
     Cluster,
-    /// The caller uses an unsupported major protocol version.
+    /// The caller uses an unsupported protocol version, or is too old.
     Protocol,
     /// The caller's certificate is not a node certificate.
     Role,

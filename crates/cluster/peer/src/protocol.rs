@@ -2,11 +2,11 @@
 
 use smr_store::RpcKind;
 
-/// Version of the peer protocol. A node rejects an unknown major version and accepts any minor
-/// version.
-pub const PROTOCOL: (u32, u32) = (1, 0);
+/// Version of the peer protocol. A node rejects an unknown major version. The minor version is the
+/// sender's feature level, or 0 from a release up to 0.6.
+pub const PROTOCOL: (u32, u32) = (1, smr_model::DEFINITIONS_VERSION);
 
-/// Header with the version, `1.0`.
+/// Header with the version, such as `1.25`.
 pub(crate) const VERSION: http::HeaderName = http::HeaderName::from_static("smr-protocol");
 /// Header with the id of the cluster.
 pub(crate) const CLUSTER: http::HeaderName = http::HeaderName::from_static("smr-cluster");

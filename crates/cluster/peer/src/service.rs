@@ -65,6 +65,11 @@ pub trait Service: Send + Sync + 'static {
     /// never send it the state.
     fn membership(&self, caller: &Caller, run: Option<&Run>) -> Membership;
 
+    /// Returns the feature level in a node's stored status, if it has one. It must not block.
+    fn stored_level(&self, _node: u64) -> Option<u32> {
+        None
+    }
+
     /// Handles a store RPC and returns the response of [`smr_store::Store::handle`].
     async fn raft(&self, from: u64, rpc: Rpc) -> Result<Vec<u8>, ServiceError>;
 

@@ -140,7 +140,8 @@ impl Settings {
 
     /// Creates a client for exactly the context's node, for commands that act on that node.
     pub fn node_client(&self) -> Result<Client, Error> {
-        Ok(Client::new(&self.context()?, Options::default())?.with_stale_reads(self.stale))
+        let client = Client::new(&self.context()?, Options::default())?.with_version_check();
+        Ok(client.with_stale_reads(self.stale))
     }
 
     /// With `--stale`, notes that the output may be out of date.

@@ -265,6 +265,7 @@ async fn authorize(rules: &Rules, request: Request, next: Next) -> Response {
 
 fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
     let caller = request.extensions().get::<Caller>().ok_or_else(unauthenticated)?;
+    check_client_version(request)?;
     let forbidden = |what: &str, access: Access| {
         let message =
             format!("role `{}` of `{}` is not allowed to {what}", caller.role(), caller.name());
@@ -301,6 +302,16 @@ fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Refuses a client, or a joining node, that is older than the previous release.
+fn check_client_version(request: &Request) -> Result<(), Failure> {
+    let agent = request.headers().get(header::USER_AGENT).and_then(|it| it.to_str().ok());
+    let Some(version) = agent.and_then(|it| it.strip_prefix("smrctl/")) else { return Ok(()) };
+
+    let who = || "the program that sent this request".to_owned();
+    smr_model::require_supported(smr_model::ProgramAge::Version(version), who)
+        .map_err(|error| Failure::new(Code::Conflict, error.to_string()))
 }
 
 fn parameters(query: &str) -> Vec<(String, String)> {

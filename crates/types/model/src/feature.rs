@@ -88,7 +88,7 @@ impl Feature {
 }
 
 /// The part of a [`NodeStatus`](crate::NodeStatus) that tells its features. The default is the
-/// oldest release, which is also what an unreadable status counts as.
+/// oldest release.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NodeFeatures {
@@ -100,6 +100,11 @@ pub struct NodeFeatures {
 }
 
 impl NodeFeatures {
+    /// Stands in for a status that cannot be read: the node is not locked out, and gets nothing new.
+    pub fn unreadable() -> Self {
+        Self { definitions: crate::PREVIOUS_LEVEL, ..Self::default() }
+    }
+
     /// Returns whether the node has the feature.
     pub fn has(&self, feature: Feature) -> bool {
         match feature.row().0 {
@@ -124,7 +129,7 @@ impl crate::NodeStatus {
     pub fn of_restricted_worker(mut self) -> Self {
         self.engine_labels.append(&mut self.labels);
         // A lower level would turn features off for the whole cluster.
-        self.definitions = self.definitions.max(Feature::RestrictedWorkers.level());
+        self.definitions = self.definitions.max(crate::PREVIOUS_LEVEL);
         (self.rolls_restarts, self.encrypts_variables, self.lists_volumes) = (true, true, true);
         (self.pack_keys, self.dashboard, self.restricts_workers) = Default::default();
         self.manager_keys.clear();
@@ -151,7 +156,7 @@ pub struct OlderNode(pub String);
 /// The features of a cluster's nodes, by id.
 ///
 /// A node without a status counts as having every feature: it has not started yet, its join was
-/// checked against the features in use, and one that never starts must not block the cluster.
+/// checked against the oldest member, and one that never starts must not block the cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Support(BTreeMap<u64, NodeFeatures>);
 
@@ -162,6 +167,16 @@ impl Support {
             Some(features) => self.0.insert(node, features.clone()) != Some(features),
             None => self.0.remove(&node).is_some(),
         }
+    }
+
+    /// Returns the level in a node's status.
+    pub fn level(&self, node: u64) -> Option<u32> {
+        self.0.get(&node).map(|it| it.definitions)
+    }
+
+    /// Returns the lowest level of all nodes that have a status.
+    pub fn lowest_level(&self) -> Option<u32> {
+        self.0.values().map(|it| it.definitions).min()
     }
 
     /// Returns whether a node has the feature.

@@ -57,6 +57,7 @@ mod stopped;
 pub mod stored_routes;
 mod troubles;
 mod ulimit;
+mod upgrade_rule;
 mod url_login;
 mod validate;
 mod variables;
@@ -141,6 +142,7 @@ pub use stopped::StoppedReplicas;
 pub use text::{DecodeError, FileName, decode_text, is_wrapping};
 pub use troubles::{NodeTroubles, Trouble, TroubleSubject};
 pub use ulimit::{UlimitError, ulimits};
+pub use upgrade_rule::{PREVIOUS_LEVEL, ProgramAge, TooOld, require_supported};
 pub use validate::{RequestBudget, is_container_name, is_host_name, validate, validate_within};
 pub use variables::{
     is_confidential_label, is_login_label, mask_changed_variable, mask_variables, masked_values,

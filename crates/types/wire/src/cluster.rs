@@ -117,8 +117,8 @@ pub struct JoinRequest {
     /// Its version of smr.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
-    /// Its feature level. Absent means the oldest. The join is refused if the cluster uses a feature
-    /// of a higher level.
+    /// Its feature level. Absent means the oldest. The join is refused if every member has
+    /// a higher level.
     pub feature_level: u32,
 }
 

@@ -1,4 +1,4 @@
-//! A rolling upgrade from a released version. It is the first step, and the cluster begins with that version.
+//! A rolling upgrade from the previous release. It is the first step, and the cluster begins with that version.
 
 use anyhow::Result;
 use smr_integration::{RELEASES, ReleasedCommit};
@@ -13,21 +13,13 @@ pub(crate) const UPGRADE: Operation = Operation {
     may_overlap: false,
 };
 
-/// The index of the first release that has routes, Compose files, GitOps and Docker's API.
-pub(crate) const FIRST_WITH_ALL_WAYS: usize = 2;
+/// The release that the cluster begins with. No older one works together with the current binary.
+pub(crate) const PREVIOUS_RELEASE: ReleasedCommit = RELEASES[RELEASES.len() - 1];
 
-/// Returns the release that a step with this variant starts from. Higher ones mean the latest.
-pub(crate) fn release_of(variant: u32) -> ReleasedCommit {
-    RELEASES[(variant as usize).min(RELEASES.len() - 1)]
-}
-
-/// Returns whether a release could deploy an application in this way.
-pub(crate) fn was_deployable(release: ReleasedCommit, way: Way, application: &Application) -> bool {
-    let is_plain = !application.is_served && !application.has_secret;
-    // Not every release reads routes from a label.
-    let has_label = application.is_served && matches!(way, Way::Stack | Way::ComposeUp);
-    (RELEASES[FIRST_WITH_ALL_WAYS..].contains(&release) && !has_label)
-        || (way == Way::Definitions && is_plain)
+/// Returns whether an application is deployed in this way before an upgrade.
+pub(crate) fn was_deployable(way: Way, application: &Application) -> bool {
+    let has_route_label = application.is_served && matches!(way, Way::Stack | Way::ComposeUp);
+    !has_route_label
 }
 
 fn run(step: &mut NodeStep) -> Result<()> {

@@ -135,7 +135,7 @@ impl Fake {
         respond: impl Fn(Request) -> Answer + Send + Sync + 'static,
     ) -> Self {
         let respond = Arc::new(respond);
-        Self::serve(world, true, move |request| {
+        Self::serve(world, move |request| {
             let respond = respond.clone();
             async move {
                 let line =
@@ -147,14 +147,13 @@ impl Fake {
         .await
     }
 
-    /// Starts a server that takes websockets over HTTP/1.1, and over HTTP/2 unless it `is_older`.
+    /// Starts a server that takes websockets over HTTP/1.1 and HTTP/2.
     pub(crate) async fn start_websocket<F: Future<Output = ()> + Send>(
         world: &World,
-        is_older: bool,
         talk: impl Fn(WebSocketStream<TokioIo<Upgraded>>) -> F + Send + Sync + 'static,
     ) -> Self {
         let talk = Arc::new(talk);
-        Self::serve(world, !is_older, move |request| {
+        Self::serve(world, move |request| {
             let mut response = stream(&[], false).unwrap();
             if request.method() != Method::CONNECT {
                 let accept =
@@ -188,7 +187,6 @@ impl Fake {
 
     async fn serve<F: Future<Output = Answer> + Send + 'static>(
         world: &World,
-        has_http2_websockets: bool,
         handle: impl Fn(http::Request<Incoming>) -> F + Clone + Send + Sync + 'static,
     ) -> Self {
         let subject = Subject::node("n1", &[], &[]).unwrap();
@@ -198,9 +196,7 @@ impl Fake {
         let port = listener.local_addr().unwrap().port();
 
         let mut builder = auto::Builder::new(TokioExecutor::new());
-        if has_http2_websockets {
-            builder.http2().enable_connect_protocol();
-        }
+        builder.http2().enable_connect_protocol();
         let service = service_fn(move |request| {
             let answer = handle(request);
             async move {

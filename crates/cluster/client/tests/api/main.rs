@@ -176,6 +176,30 @@ async fn unfiltered_logs_from_an_older_node_are_an_error() {
 }
 
 #[tokio::test]
+async fn a_node_before_the_previous_release_is_refused_and_gets_no_write() {
+    let world = World::new();
+    let key = ObjectKey::new(Kind::Secret, "a", "b");
+
+    for (version, code, writes) in [("0.1.0", Code::Conflict, 0), ("0.99.0", Code::NotFound, 1)] {
+        let (seen, lines) = std::sync::mpsc::channel();
+        let fake = Fake::start(&world, move |request| {
+            seen.send(request.line.clone()).unwrap();
+            match request.line.as_str() {
+                "GET /api/v1/version" => ok(&format!(r#"{{"version":"{version}","node":"n1"}}"#)),
+                _ => fake::answer(404, r#"{"error":{"code":"not_found","message":"no"}}"#),
+            }
+        })
+        .await;
+        let client = world.client(fake.port).with_version_check();
+
+        assert_eq!(client.delete(&key).await.unwrap_err().code(), Some(code));
+        assert_eq!(client.object(&key, false).await.unwrap_err().code(), Some(code));
+        assert_eq!(client.version().await.unwrap().version, version);
+        assert_eq!(lines.try_iter().filter(|line| !line.starts_with("GET")).count(), writes);
+    }
+}
+
+#[tokio::test]
 async fn a_missing_object_is_not_found() {
     let world = World::new();
     let fake = Fake::start(&world, |_| {
@@ -189,17 +213,8 @@ async fn a_missing_object_is_not_found() {
 
 #[tokio::test]
 async fn a_command_gets_input_and_its_exit_code_comes_back() {
-    assert_eq!(connections_of_a_command(false).await, 1);
-}
-
-#[tokio::test]
-async fn a_command_on_an_older_node_gets_a_connection_of_its_own() {
-    assert_eq!(connections_of_a_command(true).await, 2);
-}
-
-async fn connections_of_a_command(is_older_node: bool) -> usize {
     let world = World::new();
-    let fake = Fake::start_websocket(&world, is_older_node, |mut socket| async move {
+    let fake = Fake::start_websocket(&world, |mut socket| async move {
         let input = socket.next().await.unwrap().unwrap();
         let resize = socket.next().await.unwrap().unwrap();
         assert_eq!(resize, Message::text(r#"{"resize":{"width":80,"height":24}}"#));
@@ -227,7 +242,7 @@ async fn connections_of_a_command(is_older_node: bool) -> usize {
             ExecOutput::Exit(42)
         ]
     );
-    fake.connections()
+    assert_eq!(fake.connections(), 1);
 }
 
 #[tokio::test]

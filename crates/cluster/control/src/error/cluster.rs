@@ -44,14 +44,9 @@ pub enum ClusterError {
         /// Its advertised peer address.
         peer: String,
     },
-    /// The joining binary would ignore something that the cluster uses.
-    #[error("the joining node does not report support for {}, which `{used_by}` uses", feature.name())]
-    LacksFeature {
-        /// The feature.
-        feature: smr_model::Feature,
-        /// An object that uses it.
-        used_by: String,
-    },
+    /// The joining binary might ignore something that the cluster uses.
+    #[error("the joining node runs an older version than every member")]
+    OlderThanMembers,
     /// The caller's role does not permit joining.
     #[error("`{name}` has the role `{role}`, which is not allowed to add nodes")]
     MayNotJoin {
@@ -251,7 +246,7 @@ impl ClusterError {
             Self::NodeNameTaken { .. }
             | Self::AlreadyMember { .. }
             | Self::NodeOnLoopback { .. }
-            | Self::LacksFeature { .. }
+            | Self::OlderThanMembers
             | Self::Rotation(_)
             | Self::NotReloaded { .. }
             | Self::NoKey { .. }
@@ -305,7 +300,7 @@ impl ClusterError {
                 "set `cluster.listen`, and `cluster.address` or `node.domains` or `node.ips`, in \
                  the configuration of `{name}` and restart it"
             ),
-            Self::LacksFeature { .. } => {
+            Self::OlderThanMembers => {
                 "upgrade it to the newest version of smr in the cluster, and join again".into()
             }
             Self::MayNotJoin { .. } => {

@@ -348,34 +348,20 @@ async fn tokens_have_limits() {
 }
 
 #[tokio::test]
-async fn a_binary_joins_unless_it_lacks_a_feature_in_use() {
-    use smr_model::Feature;
-    for (field, feature) in [
-        ("schedule: '0 3 * * *'", Feature::Schedules),
-        ("preStop: [{command: [sync]}]", Feature::SafeDefaults),
-    ] {
-        let it = founded().await;
-        it.apply(&crate::support::containers("g", "plain"), "f", false, &kim()).await.unwrap();
-        // An earlier binary would give workers the whole state.
-        let mut oldest = machine(Some("oldest"), "192.0.2.2");
-        oldest.request.feature_level = Feature::RestrictedWorkers.level() - 1;
-        assert!(join(&it, &oldest, &admin()).await.is_err());
-        oldest.request.feature_level += 1;
-        join(&it, &oldest, &admin()).await.unwrap();
+async fn a_binary_joins_unless_it_is_older_than_every_member() {
+    use smr_model::{NodeStatus, PREVIOUS_LEVEL};
 
-        let text = format!(
-            "kind: containers\nmeta: {{group: g, name: web}}\nspec: {{image: x, tag: '1', {field}}}\n"
-        );
-        it.apply(&text, "f", false, &kim()).await.unwrap();
-        let mut late = machine(Some("late"), "192.0.2.3");
-        late.request.feature_level = feature.level() - 1;
-        let error = join(&it, &late, &admin()).await.unwrap_err();
-        assert_eq!(error.code(), Code::Conflict, "{error}");
-        let message = error.to_string();
-        assert!(message.contains(feature.name()) && message.contains("g/web"), "{message}");
-        assert_eq!(it.members().unwrap().len(), 2);
+    use crate::support::node_status;
 
-        late.request.feature_level = feature.level();
-        join(&it, &late, &admin()).await.unwrap();
-    }
+    let it = founded().await;
+    let mut late = machine(Some("late"), "192.0.2.3");
+    late.request.feature_level = PREVIOUS_LEVEL;
+
+    it.put_node(&node_status(1)).await.unwrap();
+    let error = join(&it, &late, &admin()).await.unwrap_err();
+    assert_eq!(error.code(), Code::Conflict, "{error}");
+    assert_eq!(it.members().unwrap().len(), 1);
+
+    it.put_node(&NodeStatus { definitions: PREVIOUS_LEVEL, ..node_status(1) }).await.unwrap();
+    join(&it, &late, &admin()).await.unwrap();
 }

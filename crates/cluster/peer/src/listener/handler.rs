@@ -8,6 +8,7 @@ use std::{
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde::{Serialize, de::DeserializeOwned};
+use smr_model::{ProgramAge, require_supported};
 use smr_pki::Role;
 use smr_store::Rpc;
 
@@ -101,14 +102,14 @@ fn admit<'a>(
     let headers = request.headers();
     let (major, minor) = protocol::PROTOCOL;
     let version = header_text(headers, &protocol::VERSION);
-    if protocol::version(version).is_none_or(|(peer_major, _)| peer_major != major) {
+    let Some((_, sent_level)) = protocol::version(version).filter(|it| it.0 == major) else {
         let text = format!(
             "node `{}` uses peer protocol version {major}.{minor} and does not support version `{version}`; upgrade \
              the older node",
             shared.peers.id(),
         );
         return Err(Refused(Refusal::Protocol, text));
-    }
+    };
     let cluster = header_text(headers, &protocol::CLUSTER);
     if cluster != shared.peers.cluster() {
         let text = format!(
@@ -135,6 +136,7 @@ fn admit<'a>(
     let membership = shared.service.membership(caller, run.as_ref());
     let is_worker = membership == Membership::Worker || !caller.identity.role.is_node();
     require_member(shared, caller, membership)?;
+    require_level(shared, caller, sent_level)?;
     if request.uri().path() != protocol::ENROL && caller.is_expired() {
         let text = format!(
             "the certificate of node `{}` expired at {}; the node must request a new one",
@@ -154,6 +156,18 @@ fn admit<'a>(
         Refused(Refusal::Message, format!("node `{}` sends too many requests", caller.id))
     })?;
     Ok((caller, delay))
+}
+
+/// Rejects a caller that is older than the previous release.
+///
+/// Releases up to 0.6 all send 0, so only their stored status tells them apart. That of a newer
+/// sender does not count: it is outdated when all nodes were upgraded at once.
+fn require_level(shared: &Shared, caller: &Caller, sent: u32) -> Result<(), Refused> {
+    let level = if sent == 0 { shared.service.stored_level(caller.id) } else { Some(sent) };
+    let Some(level) = level else { return Ok(()) };
+
+    require_supported(ProgramAge::Level(level), || format!("node `{}`", caller.identity.name))
+        .map_err(|error| Refused(Refusal::Protocol, error.to_string()))
 }
 
 /// Rejects a caller that is not a member.

@@ -32,6 +32,7 @@ type Raft = dyn Fn(u64, Rpc) -> BoxFuture<'static, Result<Vec<u8>, ServiceError>
 /// A fake service.
 pub(crate) struct Fake {
     pub(crate) membership: Mutex<Membership>,
+    pub(crate) stored_level: Mutex<Option<u32>>,
     raft: Box<Raft>,
     /// The client used for probes.
     peers: Mutex<Option<Peers>>,
@@ -39,6 +40,10 @@ pub(crate) struct Fake {
 
 #[async_trait]
 impl Service for Fake {
+    fn stored_level(&self, _: u64) -> Option<u32> {
+        *self.stored_level.lock().unwrap()
+    }
+
     fn membership(&self, _: &Caller, run: Option<&Run>) -> Membership {
         match run {
             Some(run) if run.instance == "a copy" => {
@@ -196,6 +201,7 @@ impl Cluster {
         peers.set_revocation_list(self.revoked.clone());
         let service = Arc::new(Fake {
             membership: Mutex::new(Membership::Member),
+            stored_level: Mutex::default(),
             raft: Box::new(raft),
             peers: Mutex::new(Some(peers.clone())),
         });

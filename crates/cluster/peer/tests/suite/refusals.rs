@@ -337,9 +337,9 @@ async fn a_message_that_is_too_large_is_refused() {
     call(&peers, 2, node.address(), RpcKind::Propose, vec![0; 1000]).await.unwrap();
 }
 
-/// Sends what no node of this version would: a newer version, an unknown path and garbage.
+/// Sends what no node of this version would: another version, an unknown path and garbage.
 #[tokio::test]
-async fn a_newer_version_and_unknown_paths_are_refused() {
+async fn unsupported_versions_and_unknown_paths_are_refused() {
     let cluster = Cluster::new();
     let node = cluster.node(2);
     let (tls, _) = smr_peer::tls(&cluster.member(1)).unwrap();
@@ -368,14 +368,28 @@ async fn a_newer_version_and_unknown_paths_are_refused() {
             (status, String::from_utf8(text.to_vec()).unwrap())
         }
     };
-    assert_eq!(ask("1.7", "/peer/v1/alive").await, (200, String::new()));
+    let previous = smr_model::PREVIOUS_LEVEL;
+    for (version, stored, is_admitted) in [
+        ("1.0", Some(previous - 1), false),
+        ("1.7", Some(previous), false),
+        ("1.999", Some(previous - 1), true),
+        ("1.0", Some(previous), true),
+        ("1.0", Some(previous + 1), true),
+        ("1.0", None, true),
+    ] {
+        *node.service.stored_level.lock().unwrap() = stored;
+        let (status, text) = ask(version, "/peer/v1/alive").await;
+        assert_eq!(status, if is_admitted { 200 } else { 505 }, "{version} {stored:?}");
+        assert_eq!(text.contains("is older than smr"), !is_admitted, "{text}");
+    }
+    let level = smr_peer::PROTOCOL.1;
     for version in ["2.0", "0.9", "", "new"] {
         let (status, text) = ask(version, "/peer/v1/alive").await;
         assert_eq!(status, 505);
         assert_eq!(
             text,
             format!(
-                "node `2` uses peer protocol version 1.0 and does not support version \
+                "node `2` uses peer protocol version 1.{level} and does not support version \
                  `{version}`; upgrade the older node"
             )
         );

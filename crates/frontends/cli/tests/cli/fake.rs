@@ -77,6 +77,12 @@ impl Fake {
         let asked: Arc<Mutex<Vec<Request>>> = Arc::default();
         let log = Arc::clone(&asked);
         let respond = Arc::new(move |request: Request| {
+            // Every command asks this, at no fixed point among its other requests.
+            if request.is("GET /api/v1/version") {
+                return ok(
+                    &serde_json::json!({"version": env!("CARGO_PKG_VERSION"), "node": "n1"}),
+                );
+            }
             log.lock().unwrap().push(request.clone());
             respond(&request)
         });

@@ -290,3 +290,14 @@ async fn without_a_leader_only_stale_reads_work() {
     let unknown = lab.client(Role::Admin).get(lab.url("/api/v1/version?stale=true"));
     assert_eq!(unknown.send().await.unwrap().status(), 400);
 }
+
+#[tokio::test]
+async fn only_a_client_before_the_previous_release_is_refused() {
+    let lab = crate::support::lab().await;
+    let client = lab.client(smr_pki::Role::Admin);
+
+    for (agent, status) in [("smrctl/0.1.0", 409), ("smrctl/0.99.0", 200), ("curl/0.1.0", 200)] {
+        let request = client.get(lab.url("/api/v1/version")).header("user-agent", agent);
+        assert_eq!(request.send().await.unwrap().status(), status, "{agent}");
+    }
+}
