@@ -184,7 +184,7 @@ async fn request_join(
                     client.join(request).await
                 }
                 Err(error) if is_retryable(&error) => Err(error),
-                // The member is an older one, or it refuses the join too and says why.
+                // A token that is used up still repeats an interrupted join. Otherwise the join fails too, and says why.
                 Err(_) => client.join(request).await,
             };
             match joined.map_err(|error| error.with_flag_names(&settings)) {

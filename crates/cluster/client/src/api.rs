@@ -7,10 +7,10 @@ use serde_json::Value;
 use smr_model::ObjectKey;
 use smr_pki::KeyLock;
 use smr_wire::{
-    ApiError, ApplyQuery, ApplyResponse, Code, DeleteQuery, DeleteResponse, EventList, EventQuery,
-    Health, ImageList, LogQuery, Object, ObjectList, ObjectQuery, PackApply, PatchQuery,
-    ReplicaDetail, ReplicaList, ReplicaQuery, RestartQuery, RestartResponse, StreamItem, Version,
-    WatchQuery, endpoints, routes,
+    ApplyQuery, ApplyResponse, DeleteQuery, DeleteResponse, EventList, EventQuery, Health,
+    ImageList, LogQuery, Object, ObjectList, ObjectQuery, PackApply, PatchQuery, ReplicaDetail,
+    ReplicaList, ReplicaQuery, RestartQuery, RestartResponse, StreamItem, Version, WatchQuery,
+    endpoints, routes,
 };
 
 use crate::{
@@ -114,14 +114,6 @@ impl Client {
     ) -> Result<BoxStream<'static, Result<LogChunk, Error>>, Error> {
         let response =
             self.send(self.request(&endpoints::READ_LOGS, [group, replica], query, ())).await?;
-        if (query.until.is_some() || query.find.is_some())
-            && !response.headers().contains_key(routes::LOG_FILTERS_HEADER)
-        {
-            // An older node ignores these filters and would send everything.
-            let message = "this older node version cannot filter logs by end time or content";
-            let hint = "omit the filter, or upgrade the nodes";
-            return Err(ApiError::new(Code::BadRequest, message).hint(hint).into());
-        }
         let chunks = chunks(self.url().to_owned(), response, None);
         Ok(frames(chunks, endpoints::READ_LOGS.route.path).boxed())
     }

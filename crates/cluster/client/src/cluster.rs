@@ -51,7 +51,7 @@ impl Client {
         self.call(&endpoints::ROTATE_KEYS, [], &(), request).await
     }
 
-    /// Returns what a host checks before it joins. Older nodes reject this request.
+    /// Returns what a host checks before it joins.
     pub async fn join_requirements(&self) -> Result<JoinRequirements, Error> {
         self.call(&endpoints::GET_JOIN_REQUIREMENTS, [], &(), ()).await
     }

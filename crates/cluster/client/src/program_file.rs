@@ -13,7 +13,7 @@ pub const MAX_PROGRAM_BYTES: usize = 512 << 20;
 
 impl Client {
     /// Downloads the binary of the node that this client is connected to into the new file `to`.
-    /// A failure leaves no file behind. An older node answers with `NotFound`.
+    /// A failure leaves no file behind.
     pub async fn download_program(&self, to: &Path) -> Result<(), Error> {
         let url = format!("{}{}", self.url(), endpoints::DOWNLOAD_PROGRAM.route.path);
         let failed = |err: io::Error| Error::Download {

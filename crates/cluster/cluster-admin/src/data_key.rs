@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use smr_control::{Actor, Error, Transaction};
 use smr_keyspace::{MEMBERS, RowKey, Table};
-use smr_model::Feature;
 use smr_pki::{DataKey, ExposeSecret as _};
 use smr_store::Store;
 use smr_wire::{DataKeyInfo, DataKeyState};
@@ -86,7 +85,6 @@ impl ClusterAdmin<'_> {
     /// Starts a rotation with a key that this node generates. It replaces one that is not in use yet.
     pub async fn rotate_data_key(self, actor: &Actor) -> Result<(), Error> {
         self.control.strict_barrier().await?;
-        self.control.require_feature(Feature::RestrictedWorkers)?;
         self.control
             .update("data key", async |tx| {
                 // A worker that is restricted after this revision may have fetched the new key.

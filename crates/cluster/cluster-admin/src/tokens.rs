@@ -113,9 +113,6 @@ impl ClusterAdmin<'_> {
     ) -> Result<TokenCreated, Error> {
         check(request)?;
         self.control.strict_barrier().await?;
-        if !request.labels.is_empty() {
-            self.control.require_feature(smr_model::Feature::RestrictedWorkers)?;
-        }
         let apis = if request.endpoints.is_empty() {
             self.api_endpoints(own_ips)?
         } else {

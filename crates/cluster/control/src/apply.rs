@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 use smr_keyspace::PROJECT_NAMES;
-use smr_model::{Definition, Feature, ObjectKey};
+use smr_model::{Definition, ObjectKey};
 use smr_pki::Role;
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, ApplyResult};
 
@@ -49,10 +49,6 @@ impl Control {
             Some(warnings) => warnings,
             None => Documents::check(&request.definitions)?,
         };
-        // An older node that handles the update would not pass the change on.
-        if !request.deferred_users.is_empty() && self.older_node(Feature::Releases)?.is_some() {
-            request.deferred_users.clear();
-        }
 
         let of_neighbours = Box::pin(self.check_neighbours(&request)).await?;
 

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 
 use smr_keyspace::{FORMER_SERVICE_ADDRESSES, SERVICE_ADDRESSES, decode, service_of};
 use smr_model::{
-    Definition, Feature, FormerServiceAddresses, ObjectKey, ServiceAddresses, Spec,
-    spec::EndpointMode,
+    Definition, FormerServiceAddresses, ObjectKey, ServiceAddresses, Spec, spec::EndpointMode,
 };
 use smr_placement::GroupName;
 use smr_wire::{ApplyAction, Warning};
@@ -31,18 +30,12 @@ impl Control {
         let path = SERVICE_ADDRESSES.key(service);
         let exists = self.has_row(&path)?;
         let needs_vip = match spec.endpoint {
-            Some(EndpointMode::Vip) => {
-                exists || self.older_node(Feature::ServiceAddresses)?.is_none()
-            }
+            Some(EndpointMode::Vip) => true,
             Some(EndpointMode::Dns) => false,
             None if !is_new => exists,
             // Ignore any existing record: an older version may have left it behind when it removed
             // a previous object.
-            None => {
-                is_compose_service
-                    && spec.suits_virtual_address()
-                    && self.older_node(Feature::ServiceAddresses)?.is_none()
-            }
+            None => is_compose_service && spec.suits_virtual_address(),
         };
         if needs_vip && !exists {
             step.compares.push(path.unchanged(0));
@@ -98,7 +91,7 @@ impl Control {
         Ok(self.row(&SERVICE_ADDRESSES.key(service))?.map(format_addresses).unwrap_or_default())
     }
 
-    /// Returns a warning if a created or updated object lacks a virtual address that the user would
+    /// Returns a warning if an updated object lacks a virtual address that the user would
     /// expect.
     pub(crate) fn endpoint_warning(
         &self,
@@ -107,32 +100,20 @@ impl Control {
         is_compose_service: bool,
     ) -> Result<Option<Warning>, Error> {
         let Spec::Containers(spec, _) = &definition.spec else { return Ok(None) };
-        let is_explicit = spec.endpoint == Some(EndpointMode::Vip);
         let is_default =
             spec.endpoint.is_none() && is_compose_service && spec.suits_virtual_address();
         let key = definition.key();
         let Some(service) = service_of(&key) else { return Ok(None) };
-        if action == ApplyAction::Unchanged
-            || !(is_explicit || is_default)
+        if action != ApplyAction::Updated
+            || !is_default
             || self.has_row(&SERVICE_ADDRESSES.key(service))?
         {
             return Ok(None);
         }
-        let message = match self.older_node(Feature::ServiceAddresses)? {
-            Some(node) if is_explicit => format!(
-                "`{key}` gets its virtual IP once node `{node}` is upgraded; until then its name resolves to the \
-                 addresses of its replicas"
-            ),
-            Some(node) if action == ApplyAction::Created => format!(
-                "`{key}` gets no virtual IP because node `{node}` runs an older version; set `deploy.endpoint_mode: \
-                 vip` to get one after the upgrade"
-            ),
-            None if is_default && action == ApplyAction::Updated => format!(
-                "the address of `{key}` changes when its containers are recreated; set `deploy.endpoint_mode: vip` \
-                 for a stable virtual IP, or `dnsrr` to keep the current behavior"
-            ),
-            _ => return Ok(None),
-        };
+        let message = format!(
+            "the address of `{key}` changes when its containers are recreated; set `deploy.endpoint_mode: vip` \
+             for a stable virtual IP, or `dnsrr` to keep the current behavior"
+        );
         Ok(Some(Warning { message }))
     }
 }

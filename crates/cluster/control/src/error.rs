@@ -110,22 +110,6 @@ pub enum Error {
         /// What it may not do.
         reason: String,
     },
-    /// An older node would keep a stopped replica running.
-    #[error("`{key}` cannot be stopped while node `{node}` runs an older version")]
-    OlderNodeCannotStop {
-        /// The object.
-        key: Box<ObjectKey>,
-        /// The node.
-        node: String,
-    },
-    /// A `gitops` object cannot be released, because an older leader would remove its objects.
-    #[error("cannot keep the synced objects of `{key}` while `{node}` runs an older version")]
-    OlderLeader {
-        /// The object.
-        key: Box<ObjectKey>,
-        /// The node.
-        node: String,
-    },
     /// Objects cannot be deleted because remaining containers use them.
     #[error("{}", in_use_text(used))]
     InUse {
@@ -312,8 +296,6 @@ impl Error {
             | Self::NameTaken { .. }
             | Self::OlderNode { .. }
             | Self::OlderMember { .. }
-            | Self::OlderNodeCannotStop { .. }
-            | Self::OlderLeader { .. }
             | Self::InUse { .. }
             | Self::RolloutState { .. }
             | Self::SameDefinition { .. }
@@ -384,14 +366,6 @@ Self::NoJob { .. } => Some("`smrctl job ls` lists the jobs".to_owned()),
             Self::OlderNode { .. } => Some(
                 "the node runs an older version and would ignore these fields when starting containers: upgrade all \
                  nodes first (`smrctl upgrade`)"
-                    .into(),
-            ),
-            Self::OlderNodeCannotStop { .. } => {
-                Some("upgrade all nodes first (`smrctl upgrade`), or scale it to 0".into())
-            }
-            Self::OlderLeader { .. } => Some(
-                "that node could remove the synced objects; upgrade all nodes first (`smrctl \
-                 upgrade`); nothing was changed"
                     .into(),
             ),
             Self::InUse { .. } => Some(

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use smr_keyspace::{GITOPS, GITOPS_REQUESTS, OBJECTS, RowKey};
 use smr_model::{
-    Definition, Event, Feature, Kind, ObjectKey, Owner, ReasonCode, ReplicaKey, Spec, hide_login,
+    Definition, Event, Kind, ObjectKey, Owner, ReasonCode, ReplicaKey, Spec, hide_login,
     spec::GitopsSpec,
 };
 use smr_state::{Revision, Txn};
@@ -154,9 +154,6 @@ impl Control {
     ) -> Result<GitopsRequested, Error> {
         self.strict_barrier().await?;
         let key = ObjectKey::new(Kind::Gitops, group, name);
-        if let Some(node) = self.older_node(Feature::ReleasedApplications)? {
-            return Err(Error::OlderLeader { key: Box::new(key), node });
-        }
         let stored = self.raw_row(&OBJECTS.key(&key))?;
         let seen = stored.ok_or_else(|| Error::NoObject { key: key.clone() })?.mod_revision;
         let mut step = self.plan_delete(&key, seen, actor)?;

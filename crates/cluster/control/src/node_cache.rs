@@ -9,7 +9,9 @@ use std::{
 use futures_util::FutureExt as _;
 use serde::Deserialize;
 use smr_keyspace::{MEMBERS, NODES, decode};
-use smr_model::{DEFINITIONS_VERSION, NodeFeatures, PREVIOUS_LEVEL, Support};
+use smr_model::{
+    DEFINITIONS_VERSION, Definition, Feature, NodeFeatures, OlderNode, PREVIOUS_LEVEL, Support,
+};
 use smr_state::{EventKind, KeyValue};
 use smr_store::Watch;
 
@@ -75,6 +77,22 @@ impl NodeCache {
 }
 
 impl Control {
+    /// Returns the name of a member that lacks `feature`, if any, from the local copy.
+    pub fn older_node(&self, feature: Feature) -> Result<Option<String>, Error> {
+        self.with_nodes(|nodes| nodes.support.require(feature).err().map(|OlderNode(name)| name))
+    }
+
+    /// Rejects definitions with fields that a member would ignore.
+    pub(crate) fn check_new_fields(&self, definitions: &[Definition]) -> Result<(), Error> {
+        let Some(node) = self.older_node(Feature::SafeDefaults)? else { return Ok(()) };
+
+        let mut all = definitions.iter().map(|it| (it, it.fields_requiring(Feature::SafeDefaults)));
+        match all.find(|(_, fields)| !fields.is_empty()) {
+            Some((it, fields)) => Err(Error::OlderNode { key: Box::new(it.key()), fields, node }),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the feature level in a node's status, from the local copy.
     pub fn feature_level(&self, node: u64) -> Result<Option<u32>, Error> {
         self.with_nodes(|nodes| nodes.support.level(node))

@@ -1,8 +1,7 @@
 //! The platforms that images are built for, which placement uses as a filter.
 //!
 //! They are stored beside a generation's digests, but are no input of its containers: learning them
-//! starts no generation. An older member ignores them, and drops them when it rewrites the object;
-//! placement then works as it did without them.
+//! starts no generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 

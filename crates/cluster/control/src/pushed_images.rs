@@ -32,7 +32,7 @@ pub struct PushedImage {
     /// Its digest in the registry if it was pulled, otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub registry_digest: String,
-    /// Its architecture, such as `amd64`. Empty if it was pulled, or pushed to an older node.
+    /// Its architecture, such as `amd64`. Empty if it was pulled, or pushed before nodes recorded it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub arch: String,
     /// Time of the push.

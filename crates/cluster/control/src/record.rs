@@ -147,12 +147,6 @@ impl DecryptedObject {
             definition: to_value(&self.definition),
             sealed: None,
         };
-        if self.definition.kind() == Kind::Containers {
-            smr_model::stored_routes::set_locked(&mut record.definition, true);
-        }
-        if self.definition.kind() == Kind::Httpauth {
-            smr_model::htpasswd::lock(&mut record.definition, smr_pki::random_code);
-        }
         record.encrypt(&self.key(), data_key)?;
         Ok(smr_keyspace::encode(&record))
     }
@@ -284,7 +278,7 @@ impl StoredRecord {
             Disclosure::Operator => redact(&mut self.definition, key.kind),
             Disclosure::Everything => {}
         }
-        smr_model::stored_routes::set_locked(&mut self.definition, false);
+        smr_model::stored_routes::unlock(&mut self.definition);
         if let Some(spec) = self.definition.get_mut("spec").filter(|_| key.kind == Kind::Containers)
         {
             smr_model::stored_routes::default_verify(spec, false);

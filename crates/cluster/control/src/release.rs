@@ -1,7 +1,7 @@
 //! The release that a generation belongs to: its outcome, and what is recorded when it is replaced.
 
 use smr_keyspace::{OBJECTS, SERVICE_ADDRESSES, service_of};
-use smr_model::{Definition, Feature, Kind, Owner, Spec, spec::EndpointMode};
+use smr_model::{Definition, Kind, Owner, Rollout, RolloutState, Spec, spec::EndpointMode};
 use smr_placement::{
     AppliedObject, GenerationCause,
     release::{self, Generation, Lineage, Rollback, RollbackCause, differs_only_in_count},
@@ -86,6 +86,19 @@ impl Control {
         }
     }
 
+    /// Infers the outcome of a service that has no verdict from its rollout and its replicas.
+    fn unjudged_outcome(&self, object: &DecryptedObject) -> Result<ReleaseOutcome, Error> {
+        let key = object.key();
+        // An unreadable rollout must not prevent the change that repairs it.
+        let rollout = self.stored_rollout(&key).ok().flatten().map(|(it, _)| it);
+        let (_, replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
+        let is_up = replicas.iter().map(|it| {
+            it.is_reported && it.status.generation == object.generation && it.status.state.is_done()
+        });
+        let rollout = rollout.filter(|it| it.uid == object.uid);
+        Ok(inferred_outcome(object.generation, rollout.as_ref(), &is_up.collect::<Vec<_>>()))
+    }
+
     /// Summarizes the kept generations of an object, which are oldest first.
     pub(crate) fn summarize(&self, kept: &[DecryptedObject]) -> Result<Vec<Generation>, Error> {
         let summary = |(index, object): (usize, &DecryptedObject)| {
@@ -134,7 +147,7 @@ impl Control {
         let never_started = match verdict {
             Some(verdict) => verdict.last_started < verdict.generation,
             // The leader stores no verdict while a new service only waits, as for a step that has failed.
-            None => outcome == ReleaseOutcome::Superseded && self.is_judged()?,
+            None => outcome == ReleaseOutcome::Superseded,
         };
         let mut lineage = Lineage {
             previous_outcome: Some(outcome),
@@ -152,8 +165,7 @@ impl Control {
             lineage.previous_endpoint =
                 Some(if has_vip { EndpointMode::Vip } else { EndpointMode::Dns });
         }
-        // An older node would replace these versions without keeping them.
-        if !continues && self.older_node(Feature::Releases)?.is_none() {
+        if !continues {
             lineage.previous_versions = self.stored_references(before)?;
         }
         Ok(lineage)
@@ -181,5 +193,66 @@ impl Control {
             !stored.inputs.pins.is_empty() || !differs_only_in_count(&stored.definition, &wanted);
         let is_left = differs_only_in_count(&left.definition, &wanted);
         Ok((is_change && is_left).then_some(left.generation))
+    }
+}
+
+/// Returns the outcome that `generation` has if it is replaced now. `is_up` says for each replica
+/// whether it is ready, finished or stopped at that generation.
+fn inferred_outcome(generation: u64, rollout: Option<&Rollout>, is_up: &[bool]) -> ReleaseOutcome {
+    use {ReleaseOutcome as O, RolloutState as S};
+    let any_is_up = is_up.is_empty() || is_up.contains(&true);
+    match rollout {
+        Some(it) if it.restored == Some(generation) && it.state != S::Paused => O::Completed,
+        Some(it) if it.to == generation => match it.state {
+            S::RollingBack | S::RolledBack => O::Failed,
+            S::Paused if !it.failed.is_empty() => O::Failed,
+            // With `onFailure: continue`, a rollout completes even if no replica works.
+            S::Completed if !it.failed.is_empty() && !any_is_up => O::Failed,
+            S::Completed => O::Completed,
+            // Only the monitor time was left.
+            _ if !is_up.contains(&false) => O::Completed,
+            _ => O::Superseded,
+        },
+        // A first generation has no rollout. If it is down, it may still have worked for months.
+        _ if any_is_up => O::Completed,
+        _ => O::Superseded,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn the_outcome_follows_the_rollout_and_otherwise_the_replicas() {
+        use {ReleaseOutcome as O, RolloutState as S};
+        let record = |state: S, failed: &[u32]| {
+            let at = Timestamp::UNIX_EPOCH;
+            let record = serde_json::json!({
+                "uid": "u", "from": 1, "to": 2, "state": state, "failed": failed, "started": at, "since": at,
+            });
+            serde_json::from_value::<Rollout>(record).unwrap()
+        };
+        for (state, failed, is_up, expected) in [
+            (S::Completed, &[][..], &[false][..], O::Completed),
+            (S::Completed, &[1], &[false, true], O::Completed),
+            (S::Completed, &[1], &[false], O::Failed),
+            (S::Paused, &[1], &[false, true], O::Failed),
+            (S::Paused, &[], &[false, true], O::Superseded),
+            (S::Updating, &[], &[true, true], O::Completed),
+            (S::RollingBack, &[1], &[true], O::Failed),
+        ] {
+            assert_eq!(
+                inferred_outcome(2, Some(&record(state, failed)), is_up),
+                expected,
+                "{state:?}"
+            );
+        }
+        let restored = Rollout { restored: Some(3), ..record(S::RollingBack, &[1]) };
+        assert_eq!(inferred_outcome(3, Some(&restored), &[false]), O::Completed);
+        assert_eq!(inferred_outcome(1, None, &[false, true]), O::Completed);
+        assert_eq!(inferred_outcome(1, None, &[false]), O::Superseded);
     }
 }

@@ -122,33 +122,25 @@ impl Control {
         name: &str,
         actor: &Actor,
     ) -> Result<RestartResponse, Error> {
-        let replicas = match self.find_replica(group, name).await {
-            Ok(status) => vec![status.key],
+        let replica = match self.find_replica(group, name).await {
+            Ok(status) => status.key,
             Err(missing) => {
                 let key = ObjectKey::new(Kind::Containers, group, name);
                 let object = self.object(&key).await?.ok_or(missing)?;
                 let replicas = self.replicas_of(&key, &object.definition.spec)?;
-                if self.older_node(smr_model::Feature::RollingRestarts)?.is_none() {
-                    return self.restart_object(&key, &replicas, actor).await;
-                }
-                replicas
+                return self.restart_object(&key, &replicas, actor).await;
             }
         };
+
         // The node id disambiguates simultaneous requests on different nodes.
         let token = format!("{}-{}", now().as_nanosecond(), self.node_id());
-        let mut ops = Vec::new();
-        let mut events = Vec::with_capacity(replicas.len());
-        let mut names = Vec::with_capacity(replicas.len());
-        for replica in replicas {
-            ops.push(RESTARTS.key(&replica).put_raw(token.as_str()));
-            let generated = replica.generated_name();
-            let object = ObjectKey::new(Kind::Containers, group, &generated);
-            events.push(self.event("restart", object, "restart requested", actor));
-            names.push(generated);
-        }
-        ops.push(self.event_op(&events).await?);
-        let revision = self.write(ops).await?;
-        Ok(RestartResponse { revision, replicas: names, ..RestartResponse::default() })
+        let generated = replica.generated_name();
+        let object = ObjectKey::new(Kind::Containers, group, &generated);
+        let event = self.event("restart", object, "restart requested", actor);
+
+        let request = RESTARTS.key(&replica).put_raw(token.as_str());
+        let revision = self.write(vec![request, self.event_op(&[event]).await?]).await?;
+        Ok(RestartResponse { revision, replicas: vec![generated], ..RestartResponse::default() })
     }
 
     /// Lists the replicas' images, in natural order of the replicas.

@@ -9,7 +9,7 @@ mod jobs;
 mod targets;
 
 use smr_keyspace::{OBJECTS, ROLLOUTS};
-use smr_model::{Feature, Kind, ObjectKey, Rollout, RolloutState, Spec};
+use smr_model::{Kind, ObjectKey, Rollout, RolloutState, Spec};
 use smr_placement::release::{RollbackCause, is_rollback_unstored};
 use smr_state::Revision;
 use smr_wire::{RollbackRequest, RollbackResponse, RollbackResult, RolloutResponse, Warning};
@@ -69,12 +69,8 @@ impl Control {
         Ok(RolloutResponse { revision, generation, rollout, warnings })
     }
 
-    /// Stores the generation that a failed rollout returns to. Returns `false` if that has to wait,
-    /// because a member is older: as the leader, it would apply a rolled-back commit again.
-    pub async fn store_automatic_rollback(&self, key: &ObjectKey) -> Result<bool, Error> {
-        if self.older_node(Feature::Releases)?.is_some() {
-            return Ok(false);
-        }
+    /// Stores the generation that a failed rollout returns to.
+    pub async fn store_automatic_rollback(&self, key: &ObjectKey) -> Result<(), Error> {
         let select = || {
             let (kept, rollout) = (self.generations(key)?, self.stored_rollout(key)?);
             let is_due = |(it, _): &(Rollout, Revision)| {
@@ -93,7 +89,7 @@ impl Control {
         };
         self.restore(&select, RollbackCause::Failure, false, &Actor::node(self.node_name()))
             .await?;
-        Ok(true)
+        Ok(())
     }
 
     /// Stores a copy of each target that `select` returns, in one transaction.

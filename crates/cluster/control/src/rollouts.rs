@@ -43,7 +43,7 @@ impl Control {
             stale: self.is_stale(),
             generation: object.generation,
             rollout: self.stored_rollout(&key)?.map(|(rollout, _)| rollout),
-            verdict: self.is_judged()?.then(|| self.current_verdict(&object)).transpose()?,
+            verdict: Some(self.current_verdict(&object)?),
             replicas: replicas.into_iter().map(replica).collect(),
             history: self.history_entries(&key)?,
             key,

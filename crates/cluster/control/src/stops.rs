@@ -1,7 +1,7 @@
 //! Stopping and starting replicas without changing their definition.
 
 use smr_keyspace::{OBJECTS, ROLLOUTS, RowKey, STOPS};
-use smr_model::{Feature, Kind, ObjectKey, StoppedReplicas};
+use smr_model::{Kind, ObjectKey, StoppedReplicas};
 use smr_state::Op;
 use smr_wire::StopResponse;
 
@@ -27,15 +27,10 @@ impl Control {
     }
 
     fn maintenance(
-        &self,
         key: &ObjectKey,
         is_whole: bool,
         message: &str,
     ) -> Result<StoppedReplicas, Error> {
-        let feature = Feature::RouteGuards;
-        if let Some(node) = self.older_node(feature)? {
-            return Err(Error::OlderMember { feature, node });
-        }
         let (problem, hint) = if message.trim().is_empty() || message.len() > MAX_MESSAGE_LEN {
             ("must have 1 to 1024 bytes", "write a sentence for visitors")
         } else if !is_whole {
@@ -103,7 +98,7 @@ impl Control {
             if let Some(message) = message {
                 let is_whole = index.is_none()
                     || self.replicas_of(&key, &self.decode(&object)?.definition.spec)?.len() == 1;
-                after = self.maintenance(&key, is_whole, message)?;
+                after = Self::maintenance(&key, is_whole, message)?;
             }
 
             if !is_stopped && matches!(before, StoppedReplicas::Maintenance(_)) {
@@ -114,9 +109,6 @@ impl Control {
             }
             if after == before && !tx.has_writes() {
                 return Ok(StopResponse { revision: self.revision(), replicas, changed: false });
-            }
-            if is_stopped && let Some(node) = self.older_node(Feature::StoppedReplicas)? {
-                return Err(Error::OlderNodeCannotStop { key: Box::new(key), node });
             }
             tx.push(write_stops(&path, &after));
             let verb = if is_stopped { "stop" } else { "start" };

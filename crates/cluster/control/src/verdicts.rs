@@ -9,7 +9,7 @@ use std::{
 
 use smr_keyspace::{RELEASES, VERDICTS, service_object};
 use smr_model::{
-    Feature, GenerationStatus, ObjectKey, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState,
+    GenerationStatus, ObjectKey, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState,
     ReplicaStatus, Spec,
 };
 use smr_wire::{ReleaseOutcome, ServiceVerdict, VerdictList, VerdictRequest};
@@ -43,7 +43,7 @@ impl Control {
 
         let mut list = VerdictList {
             revision: self.revision(),
-            is_judged: self.is_judged()?,
+            is_judged: true,
             leftovers: self.leftovers(&request.removals).await?,
             ..VerdictList::default()
         };
@@ -93,20 +93,11 @@ impl Control {
         Ok(list)
     }
 
-    /// Returns whether the leader stores verdicts. An older one would leave them outdated.
-    pub(crate) fn is_judged(&self) -> Result<bool, Error> {
-        Ok(self.older_node(Feature::ProjectReleases)?.is_none())
-    }
-
     /// Returns the status of a service's current generation, unless the leader has stored nothing about that service.
     pub(crate) fn generation_status(
         &self,
         object: &DecryptedObject,
     ) -> Result<Option<GenerationStatus>, Error> {
-        if !self.is_judged()? {
-            return Ok(None);
-        }
-
         let key = object.key();
         let stored = self.row(&VERDICTS.key((&key.group, &key.name)))?;
         Ok(stored
@@ -118,14 +109,6 @@ impl Control {
         let has_stopped = |status: &ReleaseStatus| {
             matches!(status.state, ReleaseState::Failed | ReleaseState::Paused)
         };
-        if !self.is_judged()? {
-            return Ok(self
-                .unjudged_stops()?
-                .into_iter()
-                .filter(|(_, it)| has_stopped(it))
-                .collect());
-        }
-
         let rows = self.scan(VERDICTS.query())?.kvs;
         let mut stopped = BTreeMap::new();
 

@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 
 use smr_keyspace::{LOCATIONS, OBJECTS, RowKey};
 use smr_model::{
-    Feature, LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeClaim, VolumeOrigin, VolumeScope,
-    natural_cmp,
+    LocatedVolume, ReplicaKey, ReplicaVolumes, VolumeClaim, VolumeOrigin, VolumeScope, natural_cmp,
 };
 use smr_placement::{ClaimCheck, check_claims};
 use smr_state::{Op, RangeQuery};
@@ -64,20 +63,13 @@ impl Control {
             }
             return Ok(self.row(&key)?.unwrap_or_default());
         }
-        let mut claims = claims.to_vec();
-        if self.older_node(Feature::Failover)?.is_some() {
-            // That node would neither take such a replica over nor stop it without a quorum.
-            for claim in &mut claims {
-                claim.volume.facts.rule = 0;
-            }
-        }
         // Any number of nodes may be the first to use shared storage.
         let is_local = |it: &&VolumeClaim| it.volume.facts.scope != Some(VolumeScope::Shared);
         let local: Vec<VolumeClaim> = claims.iter().filter(is_local).cloned().collect();
         self.update_optimistically(&key, async |tx| {
             let mut known = tx.get(&key)?.unwrap_or_default();
             let read = |query: &RangeQuery| self.scan(query.clone());
-            let check = match known.claim(&claims) {
+            let check = match known.claim(claims) {
                 Ok(false) => return Ok(known),
                 Ok(true) => check_claims(replica, self.node_id(), &local, read)?,
                 Err(volume) => ClaimCheck::Elsewhere(volume),

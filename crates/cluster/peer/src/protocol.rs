@@ -60,8 +60,7 @@ pub(crate) const API: &str = "/api";
 
 /// ALPN name of HTTP/2.
 pub(crate) const H2: &[u8] = b"h2";
-/// ALPN name of HTTP/2 for everything but consensus and pings. It is offered together with [`H2`],
-/// which an older node chooses.
+/// ALPN name of HTTP/2 for everything but consensus and pings. It is offered together with [`H2`].
 pub(crate) const H2_BULK: &[u8] = b"smr-bulk";
 /// ALPN name of HTTP/1.1, used for websocket upgrades.
 pub(crate) const H1: &[u8] = b"http/1.1";

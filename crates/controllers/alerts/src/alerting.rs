@@ -8,7 +8,6 @@ use smr_cluster_admin::ControlExt as _;
 use smr_config::{Alerts, Receiver};
 use smr_control::{Control, Error};
 use smr_keyspace::{RELEASES, TROUBLES};
-use smr_model::Feature;
 use smr_wire::{
     Alert, AlertAnswer, AlertReceiver, AlertTest, ApiError, Code, ReceiverChanged, ReceiverSpec,
     ReplicaQuery,
@@ -105,10 +104,6 @@ impl Alerting {
             let node = self.control.node_name();
             let message = format!("the `smr.toml` of `{node}` has a receiver `{name}`");
             return Err(ApiError::new(Code::Conflict, message).hint("choose another name"));
-        }
-        if let Some(node) = self.control.older_node(Feature::Monitoring)? {
-            let message = format!("node `{node}` is too old for {}", Feature::Monitoring.name());
-            return Err(ApiError::new(Code::Conflict, message).hint("run `smrctl upgrade`"));
         }
 
         let answer = if tests { Some(self.test_receiver(&receiver).await) } else { None };

@@ -1,9 +1,8 @@
 //! Encrypts the variables and files that older versions stored in plain text, and removes the messages that
 //! they stored unmasked.
 //!
-//! The migration waits until every member encrypts variables itself. Older members can read
-//! encrypted records but write plain text with each change. Their agents also mistake a rewritten
-//! record for a new generation, so a replica left behind by a paused rollout would block others.
+//! Files wait until every member encrypts them itself, because a member of 0.6 writes plain text
+//! with each change.
 //!
 //! The end of the encryption is not recorded, because a marker would be wrong after a temporary downgrade of a
 //! node. Instead, each term scans all records once and writes nothing if there is nothing to
@@ -24,15 +23,10 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let mut migrated_for = None;
     loop {
-        let all_have = |feature| term.control().older_node(feature).map(|node| node.is_none());
-        let members = Members {
-            encrypt: all_have(Feature::EncryptedVariables)?,
-            encrypt_files: all_have(Feature::SafeDefaults)?,
-            mask_runs: all_have(Feature::MaskedRuns)?,
-        };
-        if migrated_for != Some(members) {
-            match migrate(&term, members).await {
-                Ok(()) => migrated_for = Some(members),
+        let includes_files = term.control().older_node(Feature::SafeDefaults)?.is_none();
+        if migrated_for != Some(includes_files) {
+            match migrate(&term).await {
+                Ok(()) => migrated_for = Some(includes_files),
                 Err(error @ (Error::Store { .. } | Error::Contended { .. })) => {
                     tracing::debug!(%error, "failed to protect stored values, retrying");
                     tokio::time::sleep(RETRY_DELAY).await;
@@ -47,20 +41,10 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     }
 }
 
-/// What all members do by themselves.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Members {
-    encrypt: bool,
-    encrypt_files: bool,
-    mask_runs: bool,
-}
-
-async fn migrate(term: &Term, members: Members) -> Result<(), Error> {
-    if members.encrypt {
-        let count = term.control().encrypt_variables(term.number).await?;
-        if count > 0 {
-            tracing::info!(count, "encrypted stored variables and files");
-        }
+async fn migrate(term: &Term) -> Result<(), Error> {
+    let count = term.control().encrypt_variables(term.number).await?;
+    if count > 0 {
+        tracing::info!(count, "encrypted stored variables and files");
     }
-    term.control().remove_unmasked_messages(members.mask_runs).await
+    term.control().remove_unmasked_messages().await
 }

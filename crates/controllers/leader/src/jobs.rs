@@ -14,7 +14,7 @@ use smr_keyspace::{
     ASSIGNMENTS, COPIES, JOB_RUNS, LOCATIONS, OBJECTS, RUNS, SCHEDULES, STOPS, VOLUME_DATA,
     service_of,
 };
-use smr_model::{Feature, Health, Kind};
+use smr_model::{Health, Kind};
 use smr_store::KeyValue;
 
 use crate::{error::ControllerError, term::Term};
@@ -46,7 +46,6 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     // By object with jobs, when to look at it again.
     let mut known = BTreeMap::<Service, Timestamp>::new();
     let mut down = BTreeSet::new();
-    let mut tracks_data = false;
     loop {
         let sleep = known
             .values()
@@ -88,13 +87,6 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
                 }
             }
             change = changes.try_next();
-        }
-        // The data of earlier versions gets its records once the last member is upgraded.
-        let is_upgraded =
-            term.control().older_node(Feature::DataIdentity).is_ok_and(|it| it.is_none());
-        if !std::mem::replace(&mut tracks_data, is_upgraded) && is_upgraded {
-            let located = term.store().range(&LOCATIONS.query().keys_only())?.kvs;
-            due.extend(located.iter().filter_map(|kv| concerned(kv, &known)));
         }
         let before = std::mem::replace(&mut down, {
             let nodes = nodes.borrow_and_update();

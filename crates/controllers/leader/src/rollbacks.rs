@@ -14,7 +14,7 @@ use smr_placement::release;
 
 use crate::{error::ControllerError, term::Term};
 
-/// Delay before trying again while a member is older, or after an error.
+/// Delay before trying again after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Runs until the term is over.
@@ -38,8 +38,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         }
         for (key, is_logged) in std::mem::take(&mut pending) {
             match term.control().store_automatic_rollback(&key).await {
-                Ok(true) => {}
-                Ok(false) => drop(pending.insert(key, is_logged)),
+                Ok(()) => {}
                 Err(error) => {
                     if !is_logged {
                         tracing::warn!(object = %key, %error, "failed to store a rollback, retrying");

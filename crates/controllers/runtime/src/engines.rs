@@ -12,7 +12,7 @@ use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
 use smr_control::{Actor, Control, EngineRelay, RelayBody, RelayError, TUNNEL};
 use smr_engine::ContainerEngine;
-use smr_peer::{Download, OnBehalfOf, PeerError, Peers, Refusal};
+use smr_peer::{Download, OnBehalfOf, Peers};
 use smr_wire::{ApiError, Code};
 
 /// The prefix of relayed requests on the peer port.
@@ -90,13 +90,8 @@ impl NodeEngines {
         }
 
         let user = OnBehalfOf { user: actor.name.clone(), role: actor.role };
-        let response =
-            self.peers.proxy(node, &user, request).await.map_err(|error| match error {
-                PeerError::Refused { refusal: Refusal::Path, .. } => {
-                    self.unreachable(node, &"it runs an older version").hint("run `smrctl upgrade`")
-                }
-                error => self.unreachable(node, &error),
-            })?;
+        let response = self.peers.proxy(node, &user, request).await;
+        let response = response.map_err(|error| self.unreachable(node, &error))?;
         match response.headers().get(RELAY_ERROR) {
             Some(reason) => {
                 Err(self.unreachable(node, &String::from_utf8_lossy(reason.as_bytes())))

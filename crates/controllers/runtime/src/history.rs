@@ -12,8 +12,8 @@ use futures_util::{StreamExt as _, stream};
 use smr_agent::LocalReplicas;
 use smr_client::Client;
 use smr_control::{History, ReplicaSample, log_lines::Lines};
-use smr_keyspace::{HEALTH, NODES};
-use smr_model::{Feature, Health, NodeFeatures};
+use smr_keyspace::HEALTH;
+use smr_model::Health;
 use smr_wire::{
     ApiError, AuditEntry, AuditList, AuditQuery, Code, LinesQuery, PastUsage, PastUsageQuery,
     SilentNode,
@@ -75,12 +75,8 @@ impl NodeHistory {
         node: u64,
         request: impl FnOnce(Client) -> F,
     ) -> Result<T, String> {
-        let features =
-            self.others.control.row(&NODES.view::<NodeFeatures>().key(node)).ok().flatten();
         if self.is_down(node) {
             return Err("it is down".to_owned());
-        } else if features.is_some_and(|it| !it.has(Feature::History)) {
-            return Err("its version keeps no history".to_owned());
         }
         let (client, _) = self.others.client(node).await.map_err(|it| it.message)?;
         timeout(NODE_TIMEOUT, request(client))

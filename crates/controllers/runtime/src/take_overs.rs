@@ -20,7 +20,6 @@ use std::{
 use async_trait::async_trait;
 use smr_control::{Actor, ApplyRequest, Control, Error, TakeOvers, TakingOver};
 use smr_keyspace::{MEMBERS, TAKE_OVERS};
-use smr_model::Feature;
 use smr_takeover::{Plan, Refusal, TakeOver};
 use smr_wire::{
     ApiError, ApplyQuery, TakeOverLease, TakeOverLeaseState, TakeOverPhase, TakeOverRequest,
@@ -227,9 +226,6 @@ impl TakeOvers for NodeTakeOvers {
     ) -> Result<TakeOverView, ApiError> {
         let control = self.control();
         control.barrier().await?;
-        if let Some(node) = control.older_node(Feature::TakeOver)? {
-            return Err(Error::OlderMember { feature: Feature::TakeOver, node }.into());
-        }
 
         let source = query.source.as_deref().unwrap_or("<request>");
         let mut apply = ApplyRequest::decode(&request.documents, source, &query)?;

@@ -47,11 +47,8 @@ use crate::{
     clean_shutdown::CleanShutdown,
 };
 
-/// Key of the marker. Older versions kept history in sled and use [`OLD_MARKER_KEY`]. They would
-/// misread this state, which has no history in sled, so the keys differ: each version misses its
-/// marker in the other's state and rebuilds it.
+/// Key of the marker.
 const MARKER_KEY: &[u8] = b"\xff/marker2";
-const OLD_MARKER_KEY: &[u8] = b"\xff/marker";
 /// Value of the marker during a flush.
 const MARKER_FLUSHING: &[u8] = b"";
 /// Entries of storage written per batch while loading a snapshot.
@@ -555,11 +552,7 @@ fn open_history(
 
 fn read_head(db: &sled::Db) -> Result<(Head, u64), Fault> {
     let Some(bytes) = db.get(MARKER_KEY)? else {
-        return match db.get(OLD_MARKER_KEY)? {
-            Some(_) => Err(Fault::Version),
-            None if db.is_empty() => Ok((Head::default(), 0)),
-            None => Err(Fault::Marker),
-        };
+        return if db.is_empty() { Ok((Head::default(), 0)) } else { Err(Fault::Marker) };
     };
     if bytes.is_empty() {
         return Err(Fault::Unfinished);

@@ -61,7 +61,7 @@ fn open_applied(dir: &Path, cache_bytes: u64) -> Result<(Applied, bool), OpenErr
                 remove_aside(dir);
             }
             let applied = Applied::open(dir, cache_bytes).map_err(|fault| failed(fault.into()))?;
-            Ok((applied, matches!(fault, Fault::Version | Fault::Unfinished)))
+            Ok((applied, matches!(fault, Fault::Unfinished)))
         }
     }
 }

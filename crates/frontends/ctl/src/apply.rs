@@ -18,7 +18,7 @@ use smr_wire::{
     ApplyAction, ApplyQuery, ApplyResponse, FieldChange, NodeView, PackApply, ReplicaQuery,
 };
 
-use super::{DONE, Outcome, compat, image, pack};
+use super::{DONE, Outcome, image, pack};
 use crate::source::{self, Body, ReadOptions, Source};
 
 /// Runs `apply`.
@@ -40,7 +40,6 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     }
 
     let builds = input.body.builds();
-    crate::older_nodes::check_routes(&client, &input.body.text).await?;
     if args.take_over {
         return take_over::run(settings, &client, &input, query, &args).await;
     }
@@ -71,8 +70,8 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         query.builds =
             serde_json::json!(image::build::ship(settings, &client, builds).await?).to_string();
     }
-    let mut response = send(settings, &client, &input, query).await?;
-    report_orphans(settings, &client, &input, &mut response, &args).await?;
+    let response = send(settings, &client, &input, query).await?;
+    report_orphans(settings, &input, &response, &args);
     let printer = settings.printer;
     match args.output.output {
         Output::Json => printer.json(&response)?,
@@ -121,13 +120,12 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
 }
 
 /// Says what happens to the objects that were deleted from a Compose project since its last apply.
-async fn report_orphans(
+fn report_orphans(
     settings: &Settings,
-    client: &Client,
     input: &ApplyInput,
-    response: &mut ApplyResponse,
+    response: &ApplyResponse,
     args: &ApplyArgs,
-) -> Result<(), Error> {
+) {
     let printer = settings.printer;
     let pending: Vec<&ObjectKey> = response.releases.iter().flat_map(|it| &it.orphans).collect();
 
@@ -158,18 +156,11 @@ async fn report_orphans(
     };
     let left: Vec<ObjectKey> = response.left.iter().filter(is_left).cloned().collect();
 
-    // A node that has removed or planned anything has left the others on purpose.
-    let is_older_node = response.releases.is_empty() && response.removed.is_empty();
-    if args.remove_orphans && !args.dry_run && is_older_node {
-        return compat::remove_orphans(settings, client, left, response).await;
-    }
-
     for key in left.iter().filter(|key| key.kind == Kind::Containers) {
         printer.note(format_args!(
             "warning: `{key}` is no longer in the project but is still running; use `--remove-orphans` to remove it"
         ));
     }
-    Ok(())
 }
 
 /// Returns the Git commit that a project's directory has checked out, or nothing.

@@ -9,10 +9,7 @@ use smr_cli_runtime::{
 };
 use smr_wire::{AuditEntry, AuditQuery};
 
-use crate::{
-    DONE, Outcome, events::local_time, names, older_nodes::with_history, selection::Selection,
-    top::note_silent,
-};
+use crate::{DONE, Outcome, events::local_time, names, selection::Selection, top::note_silent};
 
 pub(crate) async fn run(settings: &Settings, args: AuditArgs) -> Outcome {
     let (printer, now) = (settings.printer, Timestamp::now());
@@ -36,7 +33,7 @@ pub(crate) async fn run(settings: &Settings, args: AuditArgs) -> Outcome {
         local: false,
     };
     let client = settings.client()?;
-    let mut list = with_history(&client, "audit", client.audit(&query)).await?;
+    let mut list = client.audit(&query).await?;
     if let Some((Selection::Services { services, .. }, _)) = &selection {
         list.items
             .retain(|entry| services.iter().any(|(group, name)| is_about(entry, group, name)));

@@ -163,7 +163,7 @@ fn export(settings: &Settings, args: &ExportArgs) -> Outcome {
     print_exported(settings, &name, args.api.as_deref().or(typed.as_deref()))
 }
 
-/// Reads the address from standard input without blocking, for older scripts that run `smr context
+/// Reads the address from standard input without blocking, for scripts of simplecontainer that run `smr context
 /// export <<< https://HOST:PORT`.
 fn address_from_stdin() -> Option<String> {
     let input = io::stdin();
@@ -199,7 +199,7 @@ pub fn print_exported(settings: &Settings, name: &str, api: Option<&str>) -> Out
     Ok(DONE)
 }
 
-/// Writes the key to the path that older instructions expect. Failure is ignored, because the key
+/// Writes the key to the path that the instructions of simplecontainer expect. Failure is ignored, because the key
 /// was also printed.
 fn write_legacy_key(settings: &Settings, name: &str, exported: &ExportedContext) {
     let path = settings.home.join("smr/smr/contexts").join(format!("{name}.key"));

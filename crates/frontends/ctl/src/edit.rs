@@ -34,9 +34,7 @@ pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
             return Err(err);
         }
     };
-    if let Err(err) = check_same_identity(&key, &after)
-        .and(crate::older_nodes::check_routes(&client, &after).await)
-    {
+    if let Err(err) = check_same_identity(&key, &after) {
         return Err(Error::EditRejected { path: file, source: Box::new(err) });
     }
     let query = ApplyQuery { source: Some(file.display().to_string()), ..ApplyQuery::default() };

@@ -258,11 +258,7 @@ async fn wait_for_sync(
         let ready = waiting::ready(settings, client, wanted, &synced, rest).await;
         ready.map_err(|err| waiting::with_total_timeout(err, timeout))?;
         crate::apply::print_replica_warnings(settings, client, after.keys().collect()).await?;
-        let mut routes = match client.routes().await {
-            // Older nodes do not support routes.
-            Err(err) if err.code() == Some(smr_wire::Code::NotFound) => Vec::new(),
-            list => list?.items,
-        };
+        let mut routes = client.routes().await?.items;
         routes.retain(|it| after.contains_key(&it.object));
         crate::routes::require_auth_servers(&routes)?;
     }

@@ -109,8 +109,7 @@ async fn push_one(
         settings.printer.note(format_args!("warning: {warning}"));
     }
 
-    // An older node knows a build by its id.
-    let build = is_build.then(|| plan.build.clone().unwrap_or_else(|| image.id.clone()));
+    let build = plan.build.clone();
     let mut query = ImagePushQuery { image: name.to_owned(), present: None, build };
     if plan.present {
         settings.printer.note(format_args!("{name}: already present on node `{}`", plan.node));
@@ -188,7 +187,6 @@ pub(crate) async fn wait_for_keepers(
 ) {
     let mut exposed = Vec::new();
     let copied = async {
-        // An older node has no keepers.
         while let Ok(kept) = client.kept_images().await {
             exposed = kept.items;
             exposed.retain(|it| is_wanted(&it.group) && !it.pending.is_empty());

@@ -233,7 +233,6 @@ mod tests {
     use smr_model::{Inventory, Made, NodeHealth, NodeStatus};
 
     use super::*;
-    use crate::compat::leftovers;
 
     fn key(name: &str) -> ObjectKey {
         ObjectKey::new(Kind::Network, "shop", name)
@@ -275,17 +274,12 @@ mod tests {
     #[test]
     fn a_down_node_is_not_waited_for() {
         let mut down = node("n1", says(MadeState::Removing, "in use"));
-        assert_eq!(
-            leftovers(&[&key("back")], 5, &[down.clone()]),
-            ["network/shop/back on `n1`: removing: in use"]
-        );
         assert_eq!(progress(&[(key("back"), 5)], &[down.clone()]), Progress::default());
         let health: NodeHealth = serde_json::from_value(serde_json::json!({
             "state": "down", "since": Timestamp::UNIX_EPOCH,
         }))
         .unwrap();
         down.health = Some(health);
-        assert_eq!(leftovers(&[&key("back")], 5, &[down.clone()]), [""; 0]);
         assert_eq!(node_states(&key("back"), 5, &[down])[0].state, "unavailable");
     }
 }

@@ -9,7 +9,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Feature, Kind, ObjectKey, ObjectRef, ReplicaKey, ReplicaState, ReplicaStatus};
+use smr_model::{Kind, ObjectKey, ObjectRef, ReplicaKey, ReplicaState, ReplicaStatus};
 use smr_wire::{ReplicaQuery, RestartQuery, StopQuery};
 
 use super::{DONE, Outcome, replica::with_replica, rollout, waiting};
@@ -63,13 +63,6 @@ pub(crate) async fn restart(settings: &Settings, args: &RestartArgs) -> Outcome 
 }
 
 async fn stop_one(settings: &Settings, target: &ObjectRef, args: &ReplicaStopArgs) -> Outcome {
-    if args.message.is_some() {
-        crate::older_nodes::require(
-            &settings.client()?.nodes().await?.items,
-            Feature::RouteGuards,
-            "--message",
-        )?;
-    }
     let query = StopQuery { message: args.message.clone() };
     let response = with_replica(settings, target, async |client, group, name| {
         client.stop(group, name, &query).await

@@ -11,10 +11,7 @@ use smr_cli_runtime::{
 use smr_client::{Client, LogSource};
 use smr_wire::LogQuery;
 
-use super::{
-    DONE, Outcome,
-    replica::{ResolvedReplicas, with_replica, with_replicas},
-};
+use super::{DONE, Outcome, replica::with_replica};
 
 /// Maximum number of log chunks per write.
 const MAX_CHUNKS_PER_WRITE: usize = 4096;
@@ -41,12 +38,7 @@ pub(crate) async fn logs(settings: &Settings, args: LogsArgs) -> Outcome {
         let log = client.logs(group, replica, &query).await;
         log.map_err(|err| err.with_flag_names(&[("find", "--grep", None)]))
     };
-    let log = match with_replicas(settings, &args.replica.replica, &open).await? {
-        ResolvedReplicas::One(log) => log,
-        ResolvedReplicas::Object(replicas) => {
-            return crate::compat::print_logs(settings, &replicas, &query).await;
-        }
-    };
+    let log = with_replica(settings, &args.replica.replica, open).await?;
     print(settings, log).await
 }
 

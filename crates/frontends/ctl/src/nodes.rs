@@ -19,8 +19,9 @@ use smr_cli_runtime::{
     output::node_table,
     settings::Settings,
 };
-use smr_model::{Availability, NodeRole};
-use smr_wire::{NodePatch, NodeView};
+use smr_client::Client;
+use smr_model::{Availability, Feature, NodeFeatures, NodeRole};
+use smr_wire::{ApiError, Code, NodePatch, NodeView};
 
 use super::{DONE, Outcome, with_progress_note};
 pub use evacuation::Evacuation;
@@ -228,6 +229,22 @@ async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
         ),
     });
     Ok(DONE)
+}
+
+/// Fails if a node lacks the feature that `what` needs, and would ignore a part of the request.
+pub(crate) async fn require_feature(
+    client: &Client,
+    feature: Feature,
+    what: &str,
+) -> Result<(), Error> {
+    let nodes = client.nodes().await?.items;
+    let mut started = nodes.iter().map(|it| &it.status).filter(|it| !it.version.is_empty());
+    let Some(older) = started.find(|it| !NodeFeatures::from(*it).has(feature)) else {
+        return Ok(());
+    };
+
+    let message = format!("node `{}` is too old for `{what}`", older.name);
+    Err(ApiError::new(Code::Conflict, message).hint("run `smrctl upgrade`").into())
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use smr_wire::{AppliedRelease, Code, ProjectView};
 
 use crate::{DONE, Outcome, wait_state::ReadinessWait, waiting};
 
-/// Returns the project with this name, if there is one. An older node knows none.
+/// Returns the project with this name, if there is one.
 pub(crate) async fn find_project(
     settings: &Settings,
     name: &str,

@@ -71,10 +71,10 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let options = DeleteQuery { volumes: args.volumes, ..DeleteQuery::default() };
     let mut responses = Vec::new();
     if !pieces.is_empty() {
-        // An older node deletes every volume that it is sent.
+        // A node of 0.6 deletes every volume that it is sent.
         if !args.volumes && defined_keys.iter().any(|key| key.kind == Kind::Volume) {
-            let (nodes, what) = (client.nodes().await?.items, "remove FILE without --volumes");
-            crate::older_nodes::require(&nodes, Feature::SafeDefaults, what)?;
+            let what = "remove FILE without --volumes";
+            crate::nodes::require_feature(&client, Feature::SafeDefaults, what).await?;
         }
         let body = Body::new(pieces);
         if body.is_empty() {

@@ -127,14 +127,15 @@ async fn wait(
 
 /// Returns whether the rollout will make no further progress on its own.
 fn is_settled(view: &RolloutView) -> bool {
-    let Some(verdict) = &view.verdict else { return crate::compat::is_settled(view) };
     let own = view.rollout.as_ref().filter(|it| it.restored.unwrap_or(it.to) == view.generation);
 
     match own {
         Some(rollout) => {
             !matches!(rollout.state, RolloutState::Updating | RolloutState::RollingBack)
         }
-        None => !matches!(verdict.state, ReleaseState::Progressing | ReleaseState::Monitoring),
+        None => view.verdict.as_ref().is_some_and(|verdict| {
+            !matches!(verdict.state, ReleaseState::Progressing | ReleaseState::Monitoring)
+        }),
     }
 }
 
@@ -244,7 +245,6 @@ async fn change(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compat::{is_canary, overtaken_error};
 
     fn view(state: Option<&str>, to: u64, ready: &[bool]) -> RolloutView {
         let time = "2026-01-31T10:00:00Z";
@@ -273,27 +273,6 @@ mod tests {
     }
 
     #[test]
-    fn only_another_release_overtakes_and_only_one_that_was_not_ready() {
-        // Newest first, down to generation 2. A `+` marks a scale or restart.
-        for (outcomes, is_overtaken) in [
-            (&["completed", "superseded"][..], true),
-            (&["completed", "completed"], false),
-            (&["+completed", "superseded"], false),
-            (&["completed", "+completed", "superseded"], false),
-            (&["+completed", "completed", "failed"], true),
-        ] {
-            let entry = |(outcome, generation): (&&str, usize)| {
-                let entry = serde_json::json!({"generation": generation, "time": Timestamp::UNIX_EPOCH,
-                    "continues": outcome.starts_with('+'), "outcome": outcome.trim_start_matches('+')});
-                serde_json::from_value(entry).unwrap()
-            };
-            let history = outcomes.iter().zip((2..outcomes.len() + 2).rev()).map(entry).collect();
-            let view = RolloutView { history, ..view(None, 3, &[]) };
-            assert_eq!(overtaken_error(&view, 2).is_some(), is_overtaken, "{outcomes:?}");
-        }
-    }
-
-    #[test]
     fn a_wait_ends_when_the_rollout_cannot_progress_on_its_own() {
         let ends = |state, to, ready: &[bool]| is_settled(&view(state, to, ready));
         assert!(ends(Some("completed"), 3, &[true]));
@@ -301,11 +280,6 @@ mod tests {
         assert!(!ends(Some("updating"), 3, &[true]));
         assert!(!ends(Some("rolling_back"), 3, &[true]));
         assert!(!ends(Some("completed"), 2, &[true, false]), "not begun yet");
-        assert!(ends(Some("completed"), 2, &[true]), "a change of the count alone");
-        let mut undone = view(Some("paused"), 2, &[false]);
-        undone.rollout.as_mut().unwrap().failed.push(1);
-        assert!(!is_settled(&undone), "the leader has not seen the undo yet");
-        assert!(ends(None, 3, &[true]) && !ends(None, 3, &[false]));
     }
 
     #[test]
@@ -328,7 +302,6 @@ mod tests {
         assert!(stop_error(&view(Some("rolled_back"), 3, &[]), 3).is_some());
         assert!(stop_error(&view(Some("rolled_back"), 2, &[]), 3).is_none(), "another one");
         assert!(stop_error(&view(Some("canary"), 3, &[]), 3).is_none());
-        assert!(is_canary(&view(Some("canary"), 3, &[]), 3));
         let now = "2026-01-31T10:01:00Z".parse().unwrap();
         assert_eq!(
             summary(&view(Some("rolling_back"), 3, &[true, false]), now),

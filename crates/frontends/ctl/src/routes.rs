@@ -106,8 +106,6 @@ pub(crate) async fn wait_and_print(
                         return Ok(list.items);
                     }
                 }
-                // Older nodes do not support routes.
-                Err(err) if err.code() == Some(Code::NotFound) => return Ok(Vec::new()),
                 Err(err) if err.is_unreachable() || is_leaderless(&err) => vec![err.to_string()],
                 Err(err) => return Err(err.into()),
             };
@@ -151,11 +149,7 @@ async fn check_guards_and_targets(
         futures_util::future::join_all(hosts.iter().map(|it| client.check_guards(it))).await;
 
     for (host, check) in hosts.into_iter().zip(checks) {
-        let check = match check {
-            // An older node has no such check.
-            Err(err) if err.code() == Some(Code::NotFound) => continue,
-            check => check?,
-        };
+        let check = check?;
 
         for route in routes.iter().filter(|route| route.host == host) {
             if let Some(cause) = check.refused_paths.get(&route.path) {

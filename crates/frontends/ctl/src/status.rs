@@ -14,8 +14,8 @@ use smr_wire::{ApiError, Code, EventQuery, ObjectQuery, PastUsageQuery, ReplicaQ
 
 use self::report::{Facts, Problem, Report};
 use crate::{
-    DONE, Outcome, events::local_time, older_nodes::with_history, projects::Projects,
-    routes::is_leaderless, selection::Selection,
+    DONE, Outcome, events::local_time, projects::Projects, routes::is_leaderless,
+    selection::Selection,
 };
 
 /// How many lines a section has, without `--output wide`.
@@ -84,8 +84,8 @@ async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
             client.past_usage(&errors),
         )
     };
-    let problems = with_history(client, "status", client.problems());
-    let (problems, projects, lists) = tokio::join!(problems, Projects::read(client), lists);
+    let (problems, projects, lists) =
+        tokio::join!(client.problems(), Projects::read(client), lists);
 
     let (problems, projects) = (problems?, projects?);
     let (objects, replicas, nodes, routes, volumes, events, errors) = lists?;

@@ -7,17 +7,12 @@ use smr_cli_runtime::{
     settings::{Settings, stderr_is_terminal},
 };
 use smr_client::Client;
-use smr_model::{Creator, Feature, Kind};
+use smr_model::{Creator, Kind};
 use smr_wire::{ApiError, Code, NodeNeighbours, ReplicaQuery, TakeOverPhase, TakeOverView};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the node may stay away, as for a reboot, before this client gives up.
 const MAX_SILENCE: Duration = Duration::from_mins(2);
-
-/// Fails with the name of a node that cannot take part.
-pub(crate) async fn require_support(client: &Client, flag: &str) -> Result<(), Error> {
-    crate::older_nodes::require(&client.nodes().await?.items, Feature::TakeOver, flag)
-}
 
 /// Asks on a terminal, unless `--yes` was given.
 pub(crate) fn confirm(

@@ -15,10 +15,7 @@ use smr_wire::{
     UsageQuery, UsageSample,
 };
 
-use super::{
-    DONE, Outcome, names, older_nodes::with_history, projects::Projects, selection::Selection,
-    with_progress_note,
-};
+use super::{DONE, Outcome, names, projects::Projects, selection::Selection, with_progress_note};
 
 /// Runs `top`.
 pub(crate) async fn run(settings: &Settings, args: TopArgs) -> Outcome {
@@ -101,7 +98,7 @@ async fn past(
         since,
         ..PastUsageQuery::default()
     };
-    let mut usage = with_history(client, "--since", client.past_usage(&query)).await?;
+    let mut usage = client.past_usage(&query).await?;
     usage.series.retain(|name, _| is_selected(&format!("containers/{name}")));
     let mut rows: Vec<_> = usage
         .series

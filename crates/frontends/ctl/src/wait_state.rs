@@ -2,13 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use serde_json::Value;
 use smr_model::{
     Kind, ObjectKey, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus,
-    spec::{Condition, Dependency, UpdatePolicy},
+    spec::{Condition, Dependency},
 };
 use smr_wire::{AppliedRelease, AwaitedService, VerdictRequest, WatchEvent, WatchKind};
 
@@ -18,8 +17,6 @@ pub(crate) struct ReadinessWait {
     pub(crate) wanted: BTreeMap<ObjectKey, ObjectTarget>,
     pub(crate) seen: BTreeMap<(String, String), ReplicaStatus>,
     reported: BTreeMap<(String, String), ReportedStates>,
-    /// Local time at which each replica was first seen ready with its current container.
-    pub(crate) ready_since: BTreeMap<(String, String), Instant>,
     /// If set, all other replicas are ignored.
     only: Option<Vec<ReplicaKey>>,
     /// Overrides the monitor time of definitions.
@@ -30,7 +27,6 @@ pub(crate) struct ReadinessWait {
     releases: Vec<AppliedRelease>,
     /// Whether the objects are the services of a Compose project, which never remove themselves.
     is_project: bool,
-    pub(crate) started: jiff::Timestamp,
     pub(crate) synced: bool,
 }
 
@@ -53,8 +49,6 @@ pub(crate) struct ObjectTarget {
     /// Whether the containers are new, and so not yet known to stay up.
     pub(crate) is_changed: bool,
     is_step: bool,
-    /// How long a replica must stay ready. Zero if it has a readiness check.
-    pub(crate) monitor: Duration,
 }
 
 impl ReadinessWait {
@@ -72,7 +66,7 @@ impl ReadinessWait {
                 )
             },
         );
-        Self { wanted: wanted.collect(), started: jiff::Timestamp::now(), ..Self::default() }
+        Self { wanted: wanted.collect(), ..Self::default() }
     }
 
     /// Also waits until replicas of these objects have stayed up for their monitor time, or for `monitor`. Without a
@@ -194,7 +188,6 @@ impl ReadinessWait {
             wanted.is_step = object.definition["meta"]["annotations"]
                 [smr_model::annotations::STEP_OF]
                 .is_string();
-            wanted.monitor = monitor_time(&object.definition, self.monitor);
             let dependencies =
                 object.definition.pointer("/spec/dependencies").cloned().unwrap_or_default();
             let dependencies: Vec<Dependency> =
@@ -213,12 +206,7 @@ impl ReadinessWait {
             return None;
         }
         let id = (replica.key.group.clone(), replica.key.generated_name());
-        let previous = self.seen.insert(id.clone(), replica.clone());
-        if !replica.ready {
-            self.ready_since.remove(&id);
-        } else if previous.is_none_or(|it| !it.ready || it.container_id != replica.container_id) {
-            self.ready_since.insert(id.clone(), Instant::now());
-        }
+        self.seen.insert(id.clone(), replica.clone());
         let messages = self.reported.entry(id).or_default();
         if messages.generation != replica.generation {
             *messages =
@@ -290,16 +278,6 @@ impl ReadinessWait {
         let wanted = self.wanted.iter().map(number).sum();
         (ready.min(wanted), wanted)
     }
-}
-
-/// Returns how long the replicas of a definition must stay up.
-fn monitor_time(definition: &Value, explicit: Option<Duration>) -> Duration {
-    if definition.pointer("/spec/readiness/0").is_some() {
-        return Duration::ZERO;
-    }
-    let policy = definition.pointer("/spec/update").cloned();
-    let policy: Option<UpdatePolicy> = policy.and_then(|it| serde_json::from_value(it).ok());
-    explicit.unwrap_or_else(|| policy.unwrap_or_default().monitor_time())
 }
 
 /// Formats a replica with its state and reason.

@@ -25,11 +25,7 @@ use smr_model::{ObjectKey, ReplicaKey, ReplicaStatus};
 use smr_wire::{StreamItem, WatchEvent, WatchKind, WatchQuery};
 use tokio::time::Instant;
 
-pub(crate) use self::{
-    ready::{WaitOutcome, ready},
-    removed::removed,
-    verdicts::release_failed,
-};
+pub(crate) use self::{ready::ready, removed::removed, verdicts::release_failed};
 use super::nodes::Evacuation;
 use crate::wait_state::{ReadinessWait, line};
 

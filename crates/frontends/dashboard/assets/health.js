@@ -66,7 +66,7 @@ export function needs(problems) {
     return {
       ...subject, ...alertState(problem), replica, key: problem.object, text: problem.reason ?? "", help: problem.help, since: problem.since,
       title: subject.replica && own.length > 1 ? `replicas ${ranges(own)}` : subject.title,
-      // An older node names only the subject, and so does an alert that has yet to resolve.
+      // An alert that has yet to resolve names only the subject.
       replicas: problem.replicas?.map((key) => `${key.group}/${key.group}-${key.name}-${key.index}`) ?? (replica ? [`${group}/${replica}`] : []),
       workloads: problem.services ?? (kind === "containers" ? [`${group}/${name}`] : []),
     };

@@ -1,7 +1,6 @@
-//! Tracks cluster state with one combined watch, or with separate watches and polling on older
-//! nodes.
+//! Tracks cluster state with one watch.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use futures_util::{FutureExt as _, StreamExt as _};
 use smr_wire::{ApiError, Code, StreamItem, WatchEvent, WatchKind, WatchQuery, Watched};
@@ -10,48 +9,21 @@ use crate::{
     cluster::Stream,
     relay::{Relay, Source, State},
     table::List,
-    upstream::{POLL_INTERVAL, RETRY_DELAY, escape, get_or_stale},
+    upstream::RETRY_DELAY,
 };
 
-/// The revisions from which the watches resume.
-#[derive(Default)]
-pub(crate) struct WatchRevisions {
-    all: Option<u64>,
-    objects: Option<u64>,
-    replicas: Option<u64>,
-}
-
-/// Follows all changes. Never returns.
-pub(crate) async fn follow(relay: &Relay, revisions: &mut WatchRevisions) {
-    loop {
-        watch(relay, &Watched::ALL, &mut revisions.all).await;
-        // The node is too old for the combined watch. When a fallback stream ends, try again: a
-        // different node or version may respond by then.
-        revisions.all = None;
-        tokio::select! {
-            () = watch(relay, &[Watched::Objects], &mut revisions.objects) => {}
-            () = watch(relay, &[Watched::Replicas], &mut revisions.replicas) => {}
-            () = poll_legacy_node(relay) => {}
-        }
-    }
-}
-
-/// Consumes a watch, resuming at `from`. A combined watch returns if the node does not support it.
-/// A single watch returns when it fails.
-async fn watch(relay: &Relay, what: &[Watched], from: &mut Option<u64>) {
+/// Follows all changes, resuming at `from`. Never returns.
+pub(crate) async fn follow(relay: &Relay, from: &mut Option<u64>) {
     let mut stale = false;
     loop {
-        let words: Vec<&str> = what.iter().map(|what| what.as_str()).collect();
-        let has_objects = what.contains(&Watched::Objects);
         let query = WatchQuery {
             from: *from,
-            what: Some(words.join(",")),
-            kind: has_objects.then(|| "containers".to_owned()),
+            what: Some(Watched::ALL.map(Watched::as_str).join(",")),
+            kind: Some("containers".to_owned()),
             ..WatchQuery::default()
         };
         let error = match relay.cluster().watch(query, stale).await {
-            Ok(stream) => consume_stream(relay, what, stream, from).await,
-            Err(error) if error.code == Code::BadRequest && what.len() > 1 => return,
+            Ok(stream) => consume_stream(relay, stream, from).await,
             Err(error) => error,
         };
         match error.code {
@@ -60,12 +32,9 @@ async fn watch(relay: &Relay, what: &[Watched], from: &mut Option<u64>) {
             // Fall back to the node's local copy, which catches up when the quorum returns.
             Code::NoQuorum | Code::NoLeader if !stale => stale = true,
             _ => {
-                relay.update(|state| state.set_sources_status(what, Some(&error), false));
+                relay.update(|state| state.set_sources_status(Some(&error), false));
                 stale = false;
                 tokio::time::sleep(RETRY_DELAY).await;
-                if what.len() == 1 {
-                    return;
-                }
             }
         }
     }
@@ -74,14 +43,13 @@ async fn watch(relay: &Relay, what: &[Watched], from: &mut Option<u64>) {
 /// Consumes a stream until it fails, and returns the error.
 async fn consume_stream(
     relay: &Relay,
-    what: &[Watched],
     mut stream: Stream<StreamItem>,
     from: &mut Option<u64>,
 ) -> ApiError {
     // The keys of the initial state. Any other cached entry has been deleted.
     let mut present = from.is_none().then(HashMap::new);
     if present.is_none() {
-        relay.update(|state| state.set_sources_status(what, None, true));
+        relay.update(|state| state.set_sources_status(None, true));
     }
     // Apply all items that are already available as one update.
     while let Some(first) = stream.next().await {
@@ -92,15 +60,15 @@ async fn consume_stream(
                     Ok(StreamItem::Watch(event)) if event.kind == WatchKind::Synced => {
                         *from = (*from).max(Some(event.revision + 1));
                         if let Some(present) = present.take() {
-                            for source in what {
-                                state.keep_only(*source, &present);
+                            for source in Watched::ALL {
+                                state.keep_only(source, &present);
                             }
                         }
-                        state.set_sources_status(what, None, true);
+                        state.set_sources_status(None, true);
                     }
                     Ok(StreamItem::Watch(event)) => {
                         let revision = event.revision;
-                        let (subject, key) = state.apply_event(*event, what[0]);
+                        let (subject, key) = state.apply_event(*event, Watched::Objects);
                         match &mut present {
                             Some(present) => {
                                 present.entry(subject).or_insert_with(HashSet::new).insert(key);
@@ -124,34 +92,6 @@ async fn consume_stream(
         }
     }
     ApiError::new(Code::Unavailable, "the cluster closed the change stream")
-}
-
-/// Polls an older node for the data that it cannot watch.
-async fn poll_legacy_node(relay: &Relay) {
-    let mut ticker = tokio::time::interval(POLL_INTERVAL);
-    ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut previous = BTreeSet::new();
-    loop {
-        ticker.tick().await;
-        let nodes = get_or_stale(relay, "nodes").await;
-        relay.update(|state| match nodes {
-            Ok((nodes, problem)) => {
-                state.replace(List::Nodes, &nodes, |node| Some(node["id"].to_string()));
-                state.set_source_status(Source::Nodes, problem, true);
-            }
-            Err(error) => state.set_source_status(Source::Nodes, Some(error), false),
-        });
-        // Poll once more after the last replica is updated, to see the rollout finish.
-        let current = relay.active_rollouts();
-        for (group, name) in current.union(&previous) {
-            let path = format!("rollouts/{}/{}", escape(group), escape(name));
-            let Ok((view, _)) = get_or_stale(relay, &path).await else { continue };
-            let view = serde_json::json!({"rollout": view["rollout"]});
-            let key = format!("{group}/{name}");
-            relay.update(|state| state.table.put(List::Rollouts, &key, &view.to_string()));
-        }
-        previous = current;
-    }
 }
 
 fn list(what: Watched) -> List {
@@ -195,24 +135,14 @@ impl State {
     fn keep_only(&mut self, what: Watched, present: &HashMap<Watched, HashSet<String>>) {
         let empty = HashSet::new();
         let present = present.get(&what).unwrap_or(&empty);
-        match what {
-            Watched::Replicas => self.replicas.retain(|key, _| present.contains(key)),
-            Watched::Objects => self
-                .generations
-                .retain(|(group, name), _| present.contains(&format!("{group}/{name}"))),
-            Watched::Nodes | Watched::Rollouts => {}
+        if what == Watched::Replicas {
+            self.replicas.retain(|key, _| present.contains(key));
         }
         self.table.retain(list(what), present);
     }
 
-    fn set_sources_status(&mut self, what: &[Watched], problem: Option<&ApiError>, synced: bool) {
-        for source in what {
-            let source = match source {
-                Watched::Objects => Source::Objects,
-                Watched::Replicas => Source::Replicas,
-                Watched::Nodes => Source::Nodes,
-                Watched::Rollouts => continue,
-            };
+    fn set_sources_status(&mut self, problem: Option<&ApiError>, synced: bool) {
+        for source in [Source::Objects, Source::Replicas, Source::Nodes] {
             self.set_source_status(source, problem.cloned(), synced);
         }
     }

@@ -28,7 +28,6 @@ mod names;
 mod peer_uid;
 mod polled;
 mod relay;
-mod rollouts;
 mod server;
 mod socket;
 mod table;

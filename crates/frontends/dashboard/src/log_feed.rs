@@ -1,7 +1,6 @@
 //! Follows the logs of several replicas for one page, across restarts and with notes on how
 //! containers exited.
 
-mod compat;
 mod merged;
 mod run;
 
@@ -13,17 +12,12 @@ use std::{
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde::Deserialize;
-use smr_model::{
-    Feature, NodeFeatures, ReplicaState, ReplicaStatus,
-    pattern::{Pattern, PatternBudget},
-};
-use smr_wire::NodeList;
+use smr_model::{ReplicaState, ReplicaStatus, pattern::PatternBudget};
 use tokio::{sync::Notify, task::JoinSet};
 
 use crate::{
     logs::{Line, Origin, Outbox},
     relay::Relay,
-    upstream,
 };
 
 /// Maximum number of replicas followed at once.
@@ -80,7 +74,8 @@ pub(crate) struct LogFeed {
 struct Feed {
     relay: Arc<Relay>,
     request: LogRequest,
-    filter: Option<Search>,
+    /// The regular expression for the replicas' nodes.
+    filter: Option<String>,
     /// The lines, and whether all logs have ended.
     output: Mutex<(Outbox, bool)>,
     wakeup: Notify,
@@ -91,7 +86,7 @@ impl LogFeed {
         request.replicas.truncate(MAX_REPLICAS);
         let feed = Arc::new(Feed {
             relay: Arc::clone(relay),
-            filter: request.find.as_deref().filter(|find| !find.is_empty()).map(Search::new),
+            filter: request.find.as_deref().filter(|find| !find.is_empty()).map(search_expression),
             request,
             output: Mutex::default(),
             wakeup: Notify::new(),
@@ -132,33 +127,12 @@ impl Feed {
             if let Err(error) = run::read(&self, replica, job, *number).await {
                 self.note(replica, error.message);
             }
-        } else if self.has_older_node().await {
-            self.lock().0.is_unmerged = true;
-            join_all(names.iter().map(|name| compat::Reader::new(&self, name).follow_containers()))
-                .await;
         } else {
             merged::read(&self).await;
         }
 
         self.lock().1 = true;
         self.wakeup.notify_one();
-    }
-
-    /// Asks until the cluster answers, since a failed request says nothing about its version.
-    async fn has_older_node(&self) -> bool {
-        let mut has_failed = false;
-        loop {
-            let response = upstream::get(&self.relay, "nodes?stale=true").await.ok();
-            if let Some(nodes) = response.and_then(|it| NodeList::deserialize(it).ok()) {
-                let mut started = nodes.items.iter().filter(|it| !it.status.version.is_empty());
-                return started.any(|it| !NodeFeatures::from(&it.status).has(Feature::Monitoring));
-            }
-
-            if !std::mem::replace(&mut has_failed, true) {
-                self.note("", "the cluster does not answer; trying again".to_owned());
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
-        }
     }
 
     /// Returns whether the request covers all earlier containers.
@@ -189,29 +163,12 @@ impl Feed {
     }
 }
 
-/// A case-insensitive search.
-struct Search {
-    /// The regular expression for the replica's node.
-    expression: String,
-    /// `None` if it is too complex. The node then refuses it, and says why.
-    pattern: Option<Pattern>,
-}
-
-impl Search {
-    /// Input that is not a usable regular expression is matched literally.
-    fn new(text: &str) -> Self {
-        let mut budget = PatternBudget::default();
-        let mut build = |text: &str| {
-            let expression = format!("(?i){text}");
-            Self { pattern: budget.regex(&expression).ok(), expression }
-        };
-        let search = build(text);
-        if search.pattern.is_some() { search } else { build(&regex::escape(text)) }
-    }
-
-    fn is_match(&self, line: &str) -> bool {
-        self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(line))
-    }
+/// Returns the regular expression of a case-insensitive search. Input that is not a usable one is
+/// matched literally.
+fn search_expression(text: &str) -> String {
+    let expression = format!("(?i){text}");
+    let is_usable = PatternBudget::default().regex(&expression).is_ok();
+    if is_usable { expression } else { format!("(?i){}", regex::escape(text)) }
 }
 
 /// Returns a value that identifies one run of a container.

@@ -103,8 +103,6 @@ fn split_timestamp(line: &PartialLine) -> (Option<String>, String) {
 pub(crate) struct Outbox {
     lines: VecDeque<Line>,
     dropped: u64,
-    /// Whether the lines come from an older cluster, which does not merge them.
-    pub(crate) is_unmerged: bool,
 }
 
 impl Outbox {
@@ -122,10 +120,7 @@ impl Outbox {
 
     /// Takes the lines, and the number dropped before them.
     pub(crate) fn take(&mut self) -> (Vec<Line>, u64) {
-        let mut lines = Vec::from(std::mem::take(&mut self.lines));
-        if self.is_unmerged {
-            lines.sort_by(|one, other| one.time.cmp(&other.time));
-        }
+        let lines = Vec::from(std::mem::take(&mut self.lines));
         (lines, std::mem::take(&mut self.dropped))
     }
 }

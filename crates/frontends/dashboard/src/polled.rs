@@ -32,23 +32,13 @@ pub(crate) fn expire(state: &mut State) {
 
 async fn poll(relay: &Relay, list: List) {
     loop {
-        let response = tokio::time::timeout(TIMEOUT, read(relay, list)).await;
+        let response = tokio::time::timeout(TIMEOUT, get_or_stale(relay, list.name())).await;
         let response = response.unwrap_or_else(|_| {
             let message = format!("the node did not respond within {} s", TIMEOUT.as_secs());
             Err(ApiError::new(Code::Timeout, message))
         });
         relay.update(|state| record(state, list, response));
         tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-async fn read(relay: &Relay, list: List) -> Result<(Value, Option<ApiError>), ApiError> {
-    match get_or_stale(relay, list.name()).await {
-        // The alerts of a version before `5864003` are all that it knows of problems.
-        Err(error) if error.code == Code::NotFound && list == List::Problems => {
-            get_or_stale(relay, List::Alerts.name()).await
-        }
-        response => response,
     }
 }
 
@@ -73,12 +63,6 @@ fn record(state: &mut State, list: List, response: Result<(Value, Option<ApiErro
                 }
             });
             json!({"problem": problem, "receivers": body["receivers"], "notes": body["notes"], "unnotified": body["unnotified"]})
-        }
-        // A version without routes has none. One without alerts may well have problems.
-        Err(error) if error.code == Code::NotFound && list == List::Routes => json!({}),
-        Err(error) if error.code == Code::NotFound => {
-            let message = "the node's version has no alerts; upgrade it";
-            json!({"problem": ApiError::new(Code::NotFound, message)})
         }
         Err(error) => json!({"problem": error}),
     };
@@ -125,10 +109,8 @@ mod tests {
     }
 
     #[test]
-    fn each_path_of_a_host_is_a_route_and_an_older_node_has_none() {
+    fn each_path_of_a_host_is_a_route() {
         let mut state = State::default();
-        record(&mut state, List::Routes, Err(ApiError::new(Code::NotFound, "no such route")));
-        assert_eq!(entries(&state, List::Link), json!({"routes": {}}));
         let (root, api) = (json!({"host": "a.test"}), json!({"host": "a.test", "path": "/api"}));
         record(&mut state, List::Routes, Ok((json!({"items": [root, api]}), None)));
         assert_eq!(entries(&state, List::Routes), json!({"a.test": root, "a.test/api": api}));

@@ -1,7 +1,7 @@
 //! A cache of one cluster's state, shared by any number of pages.
 
 use std::{
-    collections::{BTreeSet, HashMap, VecDeque},
+    collections::{HashMap, VecDeque},
     fmt::Write as _,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
@@ -14,7 +14,6 @@ use tokio::sync::watch;
 
 use crate::{
     cluster::Cluster,
-    rollouts,
     table::{List, Table},
 };
 
@@ -39,8 +38,6 @@ pub(crate) struct State {
     pub(crate) table: Table,
     /// Statuses by group and generated name.
     pub(crate) replicas: HashMap<String, ReplicaStatus>,
-    /// Generations of `containers` objects by group and name.
-    pub(crate) generations: HashMap<(String, String), u64>,
     events: VecDeque<String>,
     /// The current error of each source, and whether it has completed its initial sync.
     problems: [Option<ApiError>; 5],
@@ -126,19 +123,11 @@ impl Relay {
             }
         }
     }
-
-    /// Returns the workloads with a rollout in progress.
-    pub(crate) fn active_rollouts(&self) -> BTreeSet<(String, String)> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        rollouts::in_progress(&state.generations, state.replicas.values())
-    }
 }
 
 impl State {
     pub(crate) fn put_object(&mut self, object: &Object) -> String {
         let key = format!("{}/{}", object.key.group, object.key.name);
-        let name = (object.key.group.clone(), object.key.name.clone());
-        self.generations.insert(name, object.generation);
         self.table.put(List::Objects, &key, &json(object));
         key
     }
@@ -165,10 +154,7 @@ impl State {
 
     /// Removes an entry that was deleted from the cluster.
     pub(crate) fn remove(&mut self, list: List, key: &str) {
-        if list == List::Objects
-            && let Some((group, name)) = key.split_once('/')
-        {
-            self.generations.remove(&(group.to_owned(), name.to_owned()));
+        if list == List::Objects {
             self.table.remove(List::Rollouts, key);
         }
         if list == List::Replicas {

@@ -12,7 +12,7 @@ use smr_wire::{ApiError, Code, ErrorBody, EventQuery, StreamItem};
 use tokio::{sync::watch, time::MissedTickBehavior};
 
 use crate::{
-    changes::{self, WatchRevisions},
+    changes,
     cluster::{Cluster, Request},
     polled,
     relay::{Relay, Source},
@@ -37,7 +37,7 @@ pub(crate) fn start(cluster: Arc<dyn Cluster>, epoch: String) -> Arc<Relay> {
 
 /// Follows the cluster whenever pages are open. Returns when the relay is dropped.
 async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
-    let (mut revisions, mut from) = (WatchRevisions::default(), None);
+    let (mut revision, mut from) = (None, None);
     while pages.wait_for(|pages| *pages > 0).await.is_ok() {
         let Some(relay) = relay.upgrade() else { return };
         tokio::select! {
@@ -45,7 +45,7 @@ async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
             ((), (), (), ()) = async {
                 tokio::join!(
                     polled::follow(&relay),
-                    changes::follow(&relay, &mut revisions),
+                    changes::follow(&relay, &mut revision),
                     events(&relay, &mut from),
                     repositories(&relay),
                 )
@@ -153,18 +153,6 @@ pub(crate) async fn get(relay: &Relay, path: &str) -> Result<Value, ApiError> {
         return Err(body.map_or_else(|_| invalid_json(), |body| body.error));
     }
     serde_json::from_slice(&response.body).map_err(|_| invalid_json())
-}
-
-/// Percent-encodes a name as a path segment.
-pub(crate) fn escape(name: &str) -> String {
-    let mut text = String::new();
-    for byte in name.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => text.push(byte.into()),
-            _ => text.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    text
 }
 
 impl crate::relay::State {

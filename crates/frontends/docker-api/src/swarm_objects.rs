@@ -58,17 +58,7 @@ impl DockerApi {
         {
             return Err(Failure::conflict(format!("the name {stack} is taken: {project}")));
         }
-        let mut warnings = self.deploy_warnings(definition, &[]).await?;
-        if let smr_model::Spec::Containers(spec, _) = &definition.spec
-            && smr_model::SocketAccess::from_labels(&spec.labels).is_some()
-            && let Some(node) = self.control.older_node(smr_model::Feature::MountedSocket)?
-        {
-            warnings.push(format!(
-                "node {node} runs an older version, so tasks there get its engine's socket, which knows no \
-                 services; after `smrctl upgrade`, replace them with `docker service update --force`"
-            ));
-        }
-        Ok(warnings)
+        self.deploy_warnings(definition, &[]).await
     }
 
     /// Refuses to remove a service from a file, if `docker stack rm` could not remove all that

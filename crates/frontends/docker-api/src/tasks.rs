@@ -1,6 +1,5 @@
 //! The tasks of services, and their logs.
 
-mod compat;
 mod index;
 mod logs;
 mod removed;

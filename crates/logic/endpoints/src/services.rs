@@ -2,23 +2,22 @@
 //!
 //! Whether an object has virtual addresses is decided when it is created and whenever `endpoint` is
 //! set, and is stored in a record next to the object. This module fills in the addresses. It also
-//! repairs what members of an older version leave behind: an `endpoint` that they ignored, or the
+//! repairs what older versions have left behind: an `endpoint` that they ignored, or the
 //! record of an object that they removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use smr_keyspace::{
-    Change, FLANNEL_PREFIX, FORMER_SERVICE_ADDRESSES, NODES, OBJECTS, RELEASES, Row,
-    SERVICE_ADDRESSES, SUBNETS, service_object, service_of,
+    Change, FLANNEL_PREFIX, FORMER_SERVICE_ADDRESSES, OBJECTS, RELEASES, Row, SERVICE_ADDRESSES,
+    SUBNETS, service_object, service_of,
 };
 use smr_mesh::{
     Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, Service, ServicePlan,
     ServiceView, SubnetKey, allocate_addresses,
 };
 use smr_model::{
-    Feature, FormerServiceAddresses, Kind, NodeFeatures, ObjectKey, Release, ServiceAddresses,
-    Support, spec::OVERLAY,
+    FormerServiceAddresses, Kind, ObjectKey, Release, ServiceAddresses, spec::OVERLAY,
 };
 use smr_state::{Cache, CmpOp, Compare, Event, KeyValue, Revision, Txn};
 
@@ -46,7 +45,6 @@ pub struct Services {
     former: BTreeMap<Service, (FormerServiceAddresses, Revision)>,
     /// By group, the new names of the orphans that have stopped for their successors.
     renamed: BTreeMap<String, BTreeMap<String, String>>,
-    support: Support,
     revision: Revision,
     has_changed: bool,
 }
@@ -86,7 +84,6 @@ pub struct ServiceChanges {
 impl Cache for Services {
     const PREFIXES: &'static [&'static str] = &[
         FLANNEL_PREFIX,
-        NODES.prefix(),
         OBJECTS.prefix(),
         RELEASES.prefix(),
         FORMER_SERVICE_ADDRESSES.prefix(),
@@ -149,9 +146,6 @@ impl Services {
             true
         } else if let Some((group, row)) = change.row(&RELEASES) {
             self.set_release(group, &row.readable().unwrap_or_default())
-        } else if let Some((node, row)) = change.row(&NODES.view::<NodeFeatures>()) {
-            // A node with an unreadable status counts as the oldest version.
-            self.support.set(node, change.written.map(|_| row.readable().unwrap_or_default()))
         } else {
             change.path.starts_with(FLANNEL_PREFIX)
         };
@@ -207,10 +201,9 @@ impl Services {
 
     /// Returns the objects that should have virtual addresses, each with its networks.
     fn wanted(&self) -> BTreeMap<Service, BTreeSet<String>> {
-        let is_supported = self.support.require(Feature::ServiceAddresses).is_ok();
         let needs_vip = |service: &Service, object: &ObjectInfo| match object.endpoint.as_str() {
             "dns" => false,
-            "vip" if is_supported => true,
+            "vip" => true,
             _ => self.current.contains_key(service),
         };
         let objects = self.objects.iter().filter(|(service, object)| needs_vip(service, object));

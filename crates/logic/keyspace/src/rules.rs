@@ -1,6 +1,6 @@
 //! The columns that every table must fill in, and tables without their types.
 
-use smr_model::{Feature, Kind, ObjectKey};
+use smr_model::{Kind, ObjectKey};
 use smr_state::KeyRange;
 
 use crate::{AsKey, Key};
@@ -17,8 +17,6 @@ pub struct Rules {
     pub encrypted: &'static [&'static str],
     /// The kind of object whose deletion deletes its rows, in the same transaction.
     pub removed_with: Option<Kind>,
-    /// The feature that a node needs to obey the table.
-    pub since: Feature,
 }
 
 /// Someone who writes a table.

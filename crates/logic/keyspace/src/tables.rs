@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{
-    Assignment, Event, Feature, FormerServiceAddresses, Inventory, Kind, Member, NodeHealth,
-    NodeSettings, NodeStatus, NodeVolumes, ObjectKey, ReplicaKey, ReplicaStatus, ReplicaVolumes,
-    Rollout, RunState, ServiceAddresses, StoppedReplicas,
+    Assignment, Event, FormerServiceAddresses, Inventory, Kind, Member, NodeHealth, NodeSettings,
+    NodeStatus, NodeVolumes, ObjectKey, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout,
+    RunState, ServiceAddresses, StoppedReplicas,
 };
 use smr_state::{KeyRange, Op};
 use smr_wire::{Alert, AlertReceiver, ClusterSettings, GitopsRequest};
@@ -43,121 +43,119 @@ tables! {
     /// Objects: definition, uid, generation, and the node that it was applied at.
     OBJECTS[ObjectKey]: Raw = "/smr/object/" {
         writers: &[User, Leader], worker: Projected, encrypted: &["/sealed"],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The token of the last request to restart a replica, as text.
     RESTARTS[ReplicaKey]: Raw = "/smr/restart/" {
         writers: &[User], worker: Own, encrypted: &[],
-        removed_with: Some(Kind::Containers), since: Feature::Base,
+        removed_with: Some(Kind::Containers),
     }
     /// The records of objects by generation: the last ten, and any that replicas still use. Nodes
     /// add the images that they run.
     HISTORY[(ObjectKey, Padded<10>)]: Raw = "/smr/history/" {
         writers: &[User, Leader, AnyNode], worker: Projected, encrypted: &["/sealed"],
-        removed_with: Some(Kind::Containers), since: Feature::Base,
+        removed_with: Some(Kind::Containers),
     }
     /// Archives that a Docker client put into a container before its first start, in order.
     KEPT_FILES[(Service, Padded<3>)]: Raw = "/smr/put/" {
         writers: &[User], worker: Own, encrypted: &[""],
-        removed_with: Some(Kind::Containers), since: Feature::DockerApi,
+        removed_with: Some(Kind::Containers),
     }
     /// Rollouts: from, to, state and updated replicas.
     ROLLOUTS[Service]: Rollout = "/smr/rollout/" {
         writers: &[Leader, User], worker: Nothing, encrypted: &[],
-        removed_with: Some(Kind::Containers), since: Feature::Base,
+        removed_with: Some(Kind::Containers),
     }
     /// The revision of a service that a Swarm client last updated without a change, and the time.
     UNCHANGED_UPDATES[Service]: (u64, Timestamp) = "/smr/unchanged-update/" {
         writers: &[User], worker: Nothing, encrypted: &[],
-        removed_with: Some(Kind::Containers), since: Feature::Base,
+        removed_with: Some(Kind::Containers),
     }
     /// The replicas that `smrctl stop` has stopped.
     STOPS[Service]: StoppedReplicas = "/smr/replica-stop/" {
         writers: &[User], worker: Projected, encrypted: &[],
-        removed_with: Some(Kind::Containers), since: Feature::StoppedReplicas,
+        removed_with: Some(Kind::Containers),
     }
     /// The requested starts and stops of kept containers.
     RUNS[ReplicaKey]: RunState = "/smr/run/" {
         writers: &[User], worker: Own, encrypted: &[],
-        removed_with: Some(Kind::Containers), since: Feature::DockerApi,
+        removed_with: Some(Kind::Containers),
     }
     /// How far each schedule of an object has got, by the name of its job.
     SCHEDULES[(Service, Text)]: smr_model::JobState = "/smr/schedule/" {
         writers: &[Leader, User], worker: Nothing, encrypted: &[],
-        removed_with: Some(Kind::Containers), since: Feature::Schedules,
+        removed_with: Some(Kind::Containers),
     }
     /// Empty. It exists once the messages are gone that older versions stored unmasked about runs.
     RUNS_MASKED: Raw = "/smr/runs-masked" {
         writers: &[Leader], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::MaskedRuns,
+        removed_with: None,
     }
     /// The runs of a replica, by number and job. A node claims one before it starts it.
     JOB_RUNS[(ReplicaKey, (Padded<10>, Text))]: smr_model::JobRun = "/smr/job-run/" {
         writers: &[Leader, User, AnyNode], worker: Own, encrypted: &[],
-        removed_with: Some(Kind::Containers), since: Feature::Schedules,
+        removed_with: Some(Kind::Containers),
     }
     /// Uids by name of the objects that must be removed before this one writes to their volume. One of
     /// another group is `GROUP/NAME`.
     HOLDS[Service]: BTreeMap<String, String> = "/smr/replica-hold/" {
         writers: &[User], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Names on the engines. Each holds the key of the object that owns it, as text.
     NAMES[(Kind, Text)]: Raw = "/smr/name/" {
         writers: &[User], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Empty. Its revision serializes the claims of a route, of port 80 or 443, and of assigned ports.
     ROUTE_CLAIM: Raw = "/smr/route-claim" {
         writers: &[User, Leader], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Ingress,
+        removed_with: None,
     }
     /// By group, the objects of a Compose project at its last apply, and earlier ones that exist.
     PROJECTS[Text]: BTreeSet<ObjectKey> = "/smr/project/" {
         writers: &[User], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
-    /// By group, what the relative directories of a Compose project have become. Older nodes ignore
-    /// it, and the next apply at a newer one catches up with what they stored.
+    /// By group, what the relative directories of a Compose project have become.
     DIRECTORIES[Text]: smr_model::ProjectDirectories = "/smr/project-directories/" {
         writers: &[User, Leader], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// By name, the last take-over from Compose or Swarm, encrypted. Later applies of a project read what it kept.
     TAKE_OVERS[Text]: String = "/smr/take-over/" {
         writers: &[Admin], worker: Nothing, encrypted: &[""],
-        removed_with: None, since: Feature::TakeOver,
+        removed_with: None,
     }
     /// By group, the Compose project that has it.
     PROJECT_NAMES[Text]: ProjectName = "/smr/project-name/" {
         writers: &[User], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// By group, the current release of a Compose project.
     RELEASES[Text]: smr_model::Release = "/smr/project-release/" {
         writers: &[User, Leader], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::ProjectReleases,
+        removed_with: None,
     }
     /// By group and number, the last releases before it.
     PAST_RELEASES[(Group, Padded<10>)]: smr_model::Release = "/smr/project-release-past/" {
         writers: &[User, Leader], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::ProjectReleases,
+        removed_with: None,
     }
     /// The leader's verdict on the current generation of each service.
     VERDICTS[Service]: smr_model::GenerationStatus = "/smr/generation-status/" {
         writers: &[Leader], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::ProjectReleases,
+        removed_with: None,
     }
     /// The images behind tags that were pushed to the cluster.
     IMAGES[ImageName]: Raw = "/smr/image/" {
         writers: &[User], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
-    /// The images behind tags that `docker pull` fetched. Older nodes would take them for pushed
-    /// ones if they were in [`IMAGES`].
+    /// The images behind tags that `docker pull` fetched. Those in [`IMAGES`] were pushed.
     PULLED_IMAGES[ImageName]: Raw = "/smr/pulled-image/" {
         writers: &[User], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::DockerApi,
+        removed_with: None,
     }
 
     // Replicas and their volumes and addresses.
@@ -165,53 +163,53 @@ tables! {
     /// The node and generation of each replica, or why it has no node.
     ASSIGNMENTS[ReplicaKey]: Assignment = "/smr/replica/" {
         writers: &[Leader], worker: Projected, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The status of a replica on a node. While a replica moves, it has one on both nodes; that on
     /// the assigned node is authoritative.
     STATUSES[(ReplicaKey, u64)]: ReplicaStatus = "/smr/status/containers/" {
         writers: &[NodeInKey], worker: Projected, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The node of each volume of a replica, recorded before the first write to the volume.
     LOCATIONS[ReplicaKey]: ReplicaVolumes = "/smr/location/" {
         writers: &[AnyNode, Leader, User], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The copies of volumes, by the first replica that uses them and the node with the copy.
     COPIES[(ReplicaKey, u64)]: smr_model::VolumeCopy = "/smr/volume-copy/" {
         writers: &[Leader, User, NodeInKey], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::VolumeCopies,
+        removed_with: None,
     }
     /// By node and volume name or host path, the identity and condition of the data there.
     VOLUME_DATA[(u64, Text)]: smr_model::VolumeData = "/smr/volume-data/" {
         writers: &[Leader, User, NodeInKey], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::DataIdentity,
+        removed_with: None,
     }
     /// Empty. Their revisions serialize the first claims of a volume: see [`volume_claim`].
     VOLUME_CLAIMS[u64]: Raw = "/smr/volume-claim/" {
         writers: &[AnyNode], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::VolumeLists,
+        removed_with: None,
     }
     /// The named volumes of a node's engine, and the results of volume searches.
     VOLUMES[u64]: NodeVolumes = "/smr/volumes/" {
         writers: &[NodeInKey, Leader, User], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::VolumeLists,
+        removed_with: None,
     }
     /// The networks and volumes that are missing on a node or differ from their definitions.
     INVENTORIES[u64]: Inventory = "/smr/inventory/" {
         writers: &[NodeInKey], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The virtual address of an object in each of its networks; only for `endpoint: vip`.
     SERVICE_ADDRESSES[Service]: ServiceAddresses = "/smr/service-address/" {
         writers: &[User, Leader], worker: Projected, encrypted: &[],
-        removed_with: None, since: Feature::ServiceAddresses,
+        removed_with: None,
     }
     /// The virtual addresses of removed objects, kept for a day.
     FORMER_SERVICE_ADDRESSES[Service]: FormerServiceAddresses = "/smr/service-address-former/" {
         writers: &[User, Leader], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::ServiceAddresses,
+        removed_with: None,
     }
 
     // Nodes.
@@ -219,59 +217,59 @@ tables! {
     /// Members: name, addresses, key and epoch.
     MEMBERS[u64]: Member = "/smr/member/" {
         writers: &[Admin, NodeInKey], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The process that last registered each member, as text.
     INSTANCES[u64]: Raw = "/smr/instance/" {
         writers: &[NodeInKey], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Node statuses: version, addresses, labels and capacity.
     NODES[u64]: NodeStatus = "/smr/node/" {
         writers: &[NodeInKey], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The availability and labels of nodes.
     NODE_SETTINGS[u64]: NodeSettings = "/smr/node-settings/" {
         writers: &[Admin, Leader], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The health of nodes, written only when it changes.
     HEALTH[u64]: NodeHealth = "/smr/health/" {
         writers: &[Leader], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// What each node sees going wrong. A node without troubles has no row.
     TROUBLES[u64]: smr_model::NodeTroubles = "/smr/troubles/" {
         writers: &[NodeInKey], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The addresses, ports and paths that a host needs; objects are checked against them.
     HOST_RESERVATIONS[u64]: Raw = "/smr/ground/" {
         writers: &[NodeInKey], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The tombstones of removed members, whose ids are never reused.
     REMOVED[u64]: RemovedMember = "/smr/removed/" {
         writers: &[Admin], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// When a member was found to have formed its own cluster. Its claims that other members were
     /// removed are ignored.
     FORKED[u64]: Timestamp = "/smr/forked/" {
         writers: &[AnyNode], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Empty. The restricted workers that have yet to follow the cluster after its recovery. Until they do, they
     /// may report what has happened to their data since the restored state.
     REJOINING[u64]: Raw = "/smr/rejoining/" {
         writers: &[Admin, AnyNode], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Recovery,
+        removed_with: None,
     }
     /// The events of one transaction each, in a ring of [`EVENT_SLOTS`] slots per node.
     EVENTS[(u64, Padded<5>)]: Vec<Event> = "/smr/event/" {
         writers: &[NodeInKey], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
 
     // The cluster, and who may use it.
@@ -279,67 +277,67 @@ tables! {
     /// The cluster's id, as text.
     CLUSTER_ID: Raw = "/smr/cluster/id" {
         writers: &[Admin], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The time at which a member formed a new cluster by recovery or from a backup, as text.
     CLUSTER_RECOVERED: Raw = "/smr/cluster/recovered" {
         writers: &[Admin], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The cluster's settings.
     CLUSTER_SETTINGS: ClusterSettings = "/smr/cluster/settings" {
         writers: &[Admin], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The settings that only Swarm clients use.
     SWARM: Raw = "/smr/cluster/swarm" {
         writers: &[Admin, Leader], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::DockerApi,
+        removed_with: None,
     }
     /// By role, the join tokens that Swarm clients see.
     SWARM_TOKENS[Text]: String = "/smr/cluster/swarm/token/" {
         writers: &[Admin], worker: Nothing, encrypted: &[""],
-        removed_with: None, since: Feature::DockerApi,
+        removed_with: None,
     }
     /// The cluster's CAs.
     AUTHORITIES: Raw = "/smr/cluster/authorities" {
         writers: &[Admin, Leader], worker: Projected, encrypted: &["/active/key", "/next/key"],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Which data key is in use, once it has been rotated, and the earlier keys.
     DATA_KEY: Raw = "/smr/cluster/data-key" {
         writers: &[Admin, Leader], worker: Nothing, encrypted: &["/retired"],
-        removed_with: None, since: Feature::RestrictedWorkers,
+        removed_with: None,
     }
     /// The data keys that each manager has.
     DATA_KEY_REPORTS[u64]: Raw = "/smr/data-key/" {
         writers: &[NodeInKey], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::RestrictedWorkers,
+        removed_with: None,
     }
     /// The CAs that each node trusts.
     TRUST[u64]: Raw = "/smr/trust/" {
         writers: &[NodeInKey], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Join tokens by id, without their keys.
     TOKENS[Text]: Raw = "/smr/token/" {
         writers: &[Admin], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Issued certificates, by hexadecimal serial.
     CERTIFICATES[Text]: Raw = "/smr/certificate/" {
         writers: &[Admin, AnyNode], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Revoked certificates, by hexadecimal serial.
     REVOKED[Text]: Raw = "/smr/revoked/" {
         writers: &[Admin], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Sign-in links, by a keyed digest of their code: the user, and whether the link was used.
     DASHBOARD_LINKS[Text]: Raw = "/smr/dashboard-link/" {
         writers: &[AnyNode], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
 
     // The overlay. `smr-mesh` encodes its values, and two tables have flannel's keys.
@@ -347,27 +345,27 @@ tables! {
     /// The overlay's range.
     NETWORK_CONFIG: Raw = "/coreos.com/network/config" {
         writers: &[AnyNode, Admin], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Leases by subnet, with the holder's address and key.
     SUBNETS[Text]: Raw = "/coreos.com/network/subnets/" {
         writers: &[AnyNode, Leader], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The peers that a node cannot reach, and endpoints that differ from their leases.
     LINK_REPORTS[u64]: Raw = "/smr/mesh/" {
         writers: &[NodeInKey], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Each node's progress in applying its peers' keys.
     KEYS_APPLIED[u64]: KeysApplied = "/smr/mesh-keys/" {
         writers: &[NodeInKey], worker: Whole, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Pending requests to rotate a node's key.
     KEY_REQUESTS[u64]: RotationRequest = "/smr/mesh-rotate/" {
         writers: &[Admin], worker: Own, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
 
     // GitOps, alerts, and the certificates of routes.
@@ -375,52 +373,52 @@ tables! {
     /// By the group and name of a `gitops` object, its repository compared with the stored objects.
     GITOPS[Service]: Raw = "/smr/gitops/" {
         writers: &[Leader], worker: Nothing, encrypted: &["/sealed"],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Pending requests for a `gitops` object, by action.
     GITOPS_REQUESTS[(Service, Text)]: GitopsRequest = "/smr/gitops-request/" {
         writers: &[User], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// Active and recently resolved alerts, by the object that they are about.
     ALERTS[Text]: Alert = "/smr/alert/" {
         writers: &[Leader], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// The status of the receivers of alerts.
     ALERT_RECEIVERS: Vec<AlertReceiver> = "/smr/alert-receivers" {
         writers: &[Leader], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Base,
+        removed_with: None,
     }
     /// By name, the receivers that administrators have added, each an encrypted `ReceiverSpec`.
     RECEIVER_SPECS[Text]: String = "/smr/alert-receiver-spec/" {
         writers: &[Admin], worker: Nothing, encrypted: &[""],
-        removed_with: None, since: Feature::Monitoring,
+        removed_with: None,
     }
     /// By host, its certificate, the order in progress with its challenge, and past attempts.
     SITES[Text]: Raw = "/smr/site/" {
         writers: &[Leader], worker: Projected, encrypted: &["/certificate/key", "/order/key"],
-        removed_with: None, since: Feature::Ingress,
+        removed_with: None,
     }
     /// Empty. By host, a pending request for a new certificate.
     SITE_RENEWALS[Text]: Raw = "/smr/site-renewal/" {
         writers: &[User], worker: Nothing, encrypted: &[],
-        removed_with: None, since: Feature::Ingress,
+        removed_with: None,
     }
     /// The cluster's ACME settings.
     ACME_SETTINGS: Raw = "/smr/acme/settings" {
         writers: &[Admin], worker: Nothing, encrypted: &["/eabKey"],
-        removed_with: None, since: Feature::Ingress,
+        removed_with: None,
     }
     /// ACME accounts, by a digest of their directory and binding.
     ACME_ACCOUNTS[Text]: Raw = "/smr/acme/account/" {
         writers: &[Leader], worker: Nothing, encrypted: &["/credentials"],
-        removed_with: None, since: Feature::Ingress,
+        removed_with: None,
     }
     /// The CA for private host names.
     WEB_AUTHORITY: Raw = "/smr/cluster/web-authority" {
         writers: &[Leader], worker: Nothing, encrypted: &["/key"],
-        removed_with: None, since: Feature::Ingress,
+        removed_with: None,
     }
 }
 

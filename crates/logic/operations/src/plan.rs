@@ -5,7 +5,7 @@ use std::{cell::OnceCell, collections::BTreeMap, error::Error, rc::Rc};
 use jiff::Timestamp;
 use serde::{Serialize, de::DeserializeOwned};
 use smr_keyspace::{DecodeError, LOCATIONS, OBJECTS, RowKey, decode};
-use smr_model::{Definition, Event, Feature, ObjectKey, ReplicaKey, ReplicaVolumes};
+use smr_model::{Definition, Event, ObjectKey, ReplicaKey, ReplicaVolumes};
 use smr_scheduler::Cluster;
 use smr_state::{Compare, KeyValue, RangeQuery, Revision, Txn};
 
@@ -23,8 +23,6 @@ pub trait Records {
     fn range(&self, query: RangeQuery) -> Result<Vec<KeyValue>>;
     /// Decrypts the row of an object, or of one of its generations.
     fn decode_object(&self, row: &KeyValue) -> Result<StoredObject>;
-    /// Returns the name of a member whose version lacks a feature.
-    fn member_without(&self, feature: Feature) -> Result<Option<String>>;
     /// Signs a text with a key that no restricted worker has.
     fn sign(&self, text: &str) -> String;
     /// Returns whether a manager of this cluster has made this signature.
@@ -65,9 +63,6 @@ pub enum PlanError {
         /// What it may be.
         allowed: String,
     },
-    /// The member with this name runs a version that does not support volume copies.
-    #[error("node `{0}` does not support moves and standby copies of volumes yet")]
-    OlderMember(String),
     /// A row has changed between two reads. Plan again.
     #[error("a record has changed meanwhile")]
     Conflict,
@@ -191,11 +186,6 @@ impl<'a> Plan<'a> {
         let rows = self.records.range(LOCATIONS.query())?;
         let all = LOCATIONS.readable(&rows).map(|(replica, volumes, _)| (replica, volumes));
         Ok(Rc::clone(self.locations.get_or_init(|| Rc::new(all.collect()))))
-    }
-
-    /// Returns whether all members keep the records of data, and verify a copy before the switch to it.
-    pub(crate) fn tracks_data(&self) -> Result<bool> {
-        Ok(self.records.member_without(Feature::DataIdentity)?.is_none())
     }
 
     pub(crate) fn require(&mut self, compare: Compare) {

@@ -29,7 +29,6 @@ struct Keyspace {
     second: i64,
     /// Whether it decides as node 2.
     is_second_node: bool,
-    has_older_member: bool,
 }
 
 impl Records for Keyspace {
@@ -59,10 +58,6 @@ impl Records for Keyspace {
 
     fn sign(&self, text: &str) -> String {
         format!("signed {text}")
-    }
-
-    fn member_without(&self, feature: smr_model::Feature) -> Result<Option<String>> {
-        Ok((self.has_older_member && feature == smr_model::Feature::DataIdentity).then(String::new))
     }
 }
 

@@ -12,8 +12,7 @@ use smr_keyspace::{
     REMOVED, RESTARTS, ROLLOUTS, Row, STATUSES, STOPS, VERDICTS, VOLUMES, service_of,
 };
 use smr_model::{
-    Assignment, Feature, Kind, ObjectKey, Release, ReplicaKey, ReplicaStatus, ReplicaVolumes,
-    Rollout, Spec,
+    Assignment, Kind, ObjectKey, Release, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout, Spec,
 };
 use smr_scheduler::{KeptContainer, Node, Scheduler};
 use smr_state::{KeyValue, Revision};
@@ -336,11 +335,9 @@ impl Controller {
     }
 
     fn apply_node(&mut self, key: &str, kv: Option<&KeyValue>) -> bool {
-        let was_judging = self.nodes.all_have(Feature::ProjectReleases);
         let changed = Arc::make_mut(&mut self.nodes).apply(key, kv);
 
-        let is_judging = self.nodes.all_have(Feature::ProjectReleases);
-        if HEALTH.contains(key) || REMOVED.contains(key) || (is_judging && !was_judging) {
+        if HEALTH.contains(key) || REMOVED.contains(key) {
             self.unjudged.extend(self.objects.keys().cloned());
         }
 

@@ -314,7 +314,7 @@ impl Controller {
             let volumes = if current.wants(index) {
                 self.find_volumes(name, index, generation, false, now)
             } else {
-                let data_on = object.data_on(&self.nodes, index, generation);
+                let data_on = object.data_on(index, generation);
                 VolumePlacement { data_on, ..VolumePlacement::default() }
             };
             let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } =
@@ -384,7 +384,7 @@ impl Controller {
             let key = ReplicaKey::new(&name.0, &name.1, index);
             // A replica that was assigned but never started may move to another node with this
             // change.
-            let has_started = object.data_on(&self.nodes, index, generation).is_some();
+            let has_started = object.data_on(index, generation).is_some();
             let gains_volumes = definitions.is_some_and(|(before, after)| {
                 has_named_volumes(after)
                     && (self.volumes.gains_volumes(&key, before, after)
@@ -435,7 +435,7 @@ impl Controller {
         let assignment = assignment.filter(|it| it.uid == current.uid);
         let definition = object.definition(generation);
         let data_on = object
-            .data_on(&self.nodes, index, generation)
+            .data_on(index, generation)
             .or_else(|| self.read_data_on(&key, definition?, assignment.and_then(|it| it.node)));
         let Some(definition) = definition.filter(|it| has_named_volumes(it)) else {
             return VolumePlacement { data_on, ..VolumePlacement::default() };
@@ -445,7 +445,7 @@ impl Controller {
             assignment.and_then(|it| it.node).filter(|node| !gains_volumes && can_stay(*node));
         let nodes = self.nodes.volume_nodes();
         let unrecorded = self.volumes.unrecorded(&key, definition);
-        let mut unused = object.assigned_unused_volumes(&self.nodes, index).to_vec();
+        let mut unused = object.assigned_unused_volumes(index).to_vec();
         unused.retain(|volume| unrecorded.contains(volume));
         let replica = UnlocatedReplica {
             key: &key,
@@ -457,8 +457,7 @@ impl Controller {
             pinned_to: data_on.or_else(|| self.volumes.claimed_on(&key, &unused, &nodes)),
         };
         let placement = self.volumes.place(replica, &nodes, self.revision(), now);
-        let was_searched =
-            node.is_none() && placement.blocked_reason.is_none() && self.nodes.all_list_volumes();
+        let was_searched = node.is_none() && placement.blocked_reason.is_none();
         VolumePlacement { unused: if was_searched { unrecorded } else { unused }, ..placement }
     }
 

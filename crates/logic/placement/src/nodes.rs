@@ -4,10 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_keyspace::{CLUSTER_SETTINGS, HEALTH, MEMBERS, NODE_SETTINGS, NODES, REMOVED, Row};
-use smr_model::{
-    Availability, Feature, Health, Member, NodeFeatures, NodeHealth, NodeSettings, NodeStatus,
-    Support,
-};
+use smr_model::{Availability, Health, Member, NodeHealth, NodeSettings, NodeStatus};
 use smr_scheduler::Node;
 use smr_state::{KeyValue, Revision};
 use smr_wire::ClusterSettings;
@@ -37,7 +34,6 @@ pub struct Nodes {
     pub health: BTreeMap<u64, (NodeHealth, Revision)>,
     settings: BTreeMap<u64, NodeSettings>,
     statuses: BTreeMap<u64, NodeStatus>,
-    support: Support,
     /// Settings of the cluster.
     pub cluster: ClusterSettings,
 }
@@ -80,7 +76,6 @@ impl Nodes {
         }
         if let Some((id, row)) = NODES.row(key, kv) {
             row.update(&mut self.statuses, id);
-            self.support.set(id, self.statuses.get(&id).map(NodeFeatures::from));
             return Some(Changed::Node(id));
         }
         let id = REMOVED.parse(key)?;
@@ -159,19 +154,9 @@ impl Nodes {
                 id: *id,
                 name: member.name.clone(),
                 is_up: !self.is_down(*id) && status.is_some_and(|it| it.engine_ready),
-                lists_volumes: self.support.has(*id, Feature::VolumeLists),
             }
         };
         members.map(node).collect()
-    }
-
-    /// Returns whether all members run versions that list their volumes and record each before use.
-    pub(crate) fn all_list_volumes(&self) -> bool {
-        self.all_have(Feature::VolumeLists)
-    }
-
-    pub(crate) fn all_have(&self, feature: Feature) -> bool {
-        self.members.keys().all(|id| self.support.has(*id, feature))
     }
 
     /// Returns a node's name for messages, or its id if it is not a member.

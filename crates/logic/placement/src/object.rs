@@ -228,13 +228,13 @@ impl Object {
 
     /// Returns the node that a replica's data pins it to under the given generation. A replica that
     /// the rollout has not reached may have other volumes than the current definition.
-    pub(crate) fn data_on(&self, nodes: &Nodes, index: u32, generation: u64) -> Option<u64> {
+    pub(crate) fn data_on(&self, index: u32, generation: u64) -> Option<u64> {
         let definition = self.definition(generation)?;
         let known = self.locations.get(&index);
         // Older versions wrote no location record, so fall back to the container's node. Skip this
         // if the replica is known not to have used its volumes: the container is then from a
         // previous definition or never started.
-        let is_unused = !self.assigned_unused_volumes(nodes, index).is_empty();
+        let is_unused = !self.assigned_unused_volumes(index).is_empty();
         let container_on = || self.container_on(index, definition).filter(|_| !is_unused);
         data_on(known, definition, container_on)
     }
@@ -266,11 +266,10 @@ impl Object {
         Reason::new(reason.code.clone(), format!("{} (`{}`{why})", reason.message, pin.mount_point))
     }
 
-    /// Returns the volumes that a replica has not used, according to its assignment. Empty while
-    /// any member is too old to record volumes, since it may have used them.
-    pub(crate) fn assigned_unused_volumes(&self, nodes: &Nodes, index: u32) -> &[String] {
+    /// Returns the volumes that a replica has not used, according to its assignment.
+    pub(crate) fn assigned_unused_volumes(&self, index: u32) -> &[String] {
         let unused = self.assignments.get(&index).map(|(it, _)| it.unused_volumes.as_slice());
-        unused.filter(|it| !it.is_empty() && nodes.all_list_volumes()).unwrap_or_default()
+        unused.unwrap_or_default()
     }
 
     /// Returns whether the scheduler may add a replica on its own that gets a previous definition's

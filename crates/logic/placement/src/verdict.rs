@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use smr_model::{
-    Feature, GenerationStatus, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState, Rollout,
-    Spec, spec::Condition,
+    GenerationStatus, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState, Rollout, Spec,
+    spec::Condition,
 };
 
 use crate::{
@@ -59,11 +59,6 @@ impl Controller {
         services: &BTreeSet<GroupName>,
         batch: &mut AssignmentBatch,
     ) {
-        // An older leader would leave them outdated.
-        if !self.nodes.all_have(Feature::ProjectReleases) {
-            return;
-        }
-
         for service in services {
             let Some(object) = self.objects.get(service) else { continue };
             let Some(current) = object.current() else {

@@ -44,9 +44,6 @@ pub struct VolumeNode {
     pub name: String,
     /// Whether both the node and its engine respond.
     pub is_up: bool,
-    /// Whether its version reports volumes. Older nodes are not waited for, so that a mixed cluster
-    /// keeps working.
-    pub lists_volumes: bool,
 }
 
 /// The nodes of all known volumes.
@@ -425,7 +422,7 @@ impl VolumeDirectory {
         }
         let (mut with_data, mut empty, mut waiting) = (Vec::new(), Vec::new(), Vec::new());
         let mut never_listed = None;
-        for node in nodes.iter().filter(|node| node.lists_volumes) {
+        for node in nodes {
             let list = self.lists.get(&node.id).filter(|list| list.revision > 0);
             let listed = self.listed(node.id, &volume.source);
             let saw_search =
@@ -464,8 +461,7 @@ impl VolumeDirectory {
             }
             VolumeLocation::Nowhere if volume.is_external => match empty.first() {
                 Some(node) => VolumeLocation::On(*node),
-                None if nodes.iter().all(|node| node.lists_volumes) => VolumeLocation::Missing,
-                None => VolumeLocation::Nowhere,
+                None => VolumeLocation::Missing,
             },
             found => found,
         }

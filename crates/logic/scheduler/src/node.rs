@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{
-    Availability, DiskState, Feature, Health, Member, NodeFeatures, NodeHealth, NodeRole,
-    NodeSettings, NodeStatus,
+    Availability, DiskState, Health, Member, NodeHealth, NodeRole, NodeSettings, NodeStatus,
 };
 
 /// The node properties that scheduling needs.
@@ -47,8 +46,6 @@ pub struct Node {
     pub availability: Availability,
     /// Whether it is drained for a power-off, which also stops replicas that no other node can run.
     pub stops_all: bool,
-    /// Whether its version can stop a kept container for a drain, and start it again.
-    pub stops_kept_containers: bool,
     /// Whether it is up or down.
     pub health: Health,
     /// When it went down.
@@ -111,7 +108,6 @@ impl Node {
             node.reserved_memory = status.reserved_memory;
             node.usable_networks.clone_from(&status.usable_networks);
             node.engine_ready = status.engine_ready;
-            node.stops_kept_containers = NodeFeatures::from(status).has(Feature::Failover);
             let short = status.disk.filter(|it| it.state == DiskState::Full || it.pull_failed);
             node.disk = short.map(|it| it.state).unwrap_or_default();
         }

@@ -7,8 +7,8 @@ use crate::spec::HttpauthSpec;
 /// Each step doubles the time of a check, and any visitor can cause one. This takes about a second.
 const MAX_BCRYPT_COST: u32 = 14;
 
-/// An older binary ignores `htpasswd`, and would admit the empty user with the empty password. An
-/// object without `username` is therefore stored with this one, and a password that nobody knows.
+/// Up to 0.6, an object without `username` was stored with this one and a password that nobody knows,
+/// so that a binary without `htpasswd` would not admit the empty user.
 const LOCKED_USER: &str = "htpasswd+needs+upgrade";
 
 impl HttpauthSpec {
@@ -59,16 +59,8 @@ pub(crate) fn is_hash(password: &str) -> bool {
     hash.len() >= MIN_LEN && SCHEMES.iter().any(|scheme| hash.starts_with(scheme))
 }
 
-/// Prepares the JSON form of an `httpauth` object for storage.
-pub fn lock(definition: &mut Value, random_password: impl FnOnce() -> String) {
-    let spec = &mut definition["spec"];
-    if spec.get("htpasswd").is_some() && spec["username"] == "" {
-        spec["username"] = json!(LOCKED_USER);
-        spec["password"] = json!(random_password());
-    }
-}
-
-/// Reverses [`lock`]. An object whose `htpasswd` an older version has dropped stays locked.
+/// Removes the placeholder user from the JSON form of an `httpauth` object.
+/// An object whose `htpasswd` an older version has dropped stays locked.
 pub fn unlock(definition: &mut Value) {
     let Some(spec) = definition.get_mut("spec") else { return };
     if spec.get("htpasswd").is_some() && spec["username"] == LOCKED_USER {
@@ -82,11 +74,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_older_binary_finds_a_password_that_nobody_knows() {
+    fn a_stored_lock_is_removed_only_beside_its_hashes() {
         let written = json!({"spec": {"username": "", "password": "", "htpasswd": "a:b"}});
-        let mut stored = written.clone();
-        lock(&mut stored, || "random".to_owned());
-        assert_eq!(stored["spec"]["password"], "random");
+        let mut stored =
+            json!({"spec": {"username": LOCKED_USER, "password": "random", "htpasswd": "a:b"}});
 
         let mut rewritten = stored.clone();
         rewritten["spec"].as_object_mut().unwrap().remove("htpasswd");

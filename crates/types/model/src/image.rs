@@ -121,7 +121,6 @@ pub struct ImageQuery {
     /// Name of that object.
     pub name: String,
     /// Without `image`: the references that matter, so that the node need not list all its images.
-    /// An older node lists all the same.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub among: Vec<String>,
 }
@@ -141,7 +140,7 @@ pub struct ImageOffer {
     pub layers: Vec<String>,
     /// Size in bytes.
     pub size: u64,
-    /// Architecture in Docker's notation, such as `amd64`. Empty if unknown, as on older nodes.
+    /// Architecture in Docker's notation, such as `amd64`. Empty if unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub arch: String,
     /// Build time.

@@ -30,7 +30,6 @@ mod location;
 mod mask;
 mod mobility;
 mod neighbour;
-mod new_fields;
 mod node_volumes;
 mod parser;
 mod past_container;

@@ -46,7 +46,7 @@ pub struct DirectoryMount {
     pub has_files: bool,
 }
 
-/// Older nodes refuse unknown fields in a definition, and a URL is too short for a large project.
+/// A definition has no field for them, and a URL is too short for a large project.
 /// The mounts therefore travel as comments in the body of a request.
 const COMMENT: &str = "# smr-directory: ";
 

@@ -23,10 +23,7 @@ pub struct Exposure {
     pub ports: Vec<Port>,
     /// The routes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[serde(
-        serialize_with = "crate::stored_routes::serialize",
-        deserialize_with = "crate::stored_routes::deserialize"
-    )]
+    #[serde(deserialize_with = "crate::stored_routes::deserialize")]
     pub routes: Vec<Route>,
 }
 

@@ -578,14 +578,13 @@ pub struct NodeStatus {
     /// When the process started.
     #[schemars(with = "String")]
     pub started_at: Timestamp,
-    /// Whether the node restarts replicas for a generation that only requests a restart. Older
-    /// versions do not.
+    /// Always true since 0.6, whose nodes and clients take its absence for an older release.
     #[serde(default)]
     pub rolls_restarts: bool,
-    /// Whether the node encrypts container variables at rest. Older versions do not.
+    /// Always true, like `rollsRestarts`.
     #[serde(default)]
     pub encrypts_variables: bool,
-    /// Whether the node reports its engine's volumes. Older versions do not.
+    /// Always true, like `rollsRestarts`.
     #[serde(default)]
     pub lists_volumes: bool,
     /// Networks of its engine that another program created. Replicas that use one prefer the nodes that have it.

@@ -4,7 +4,6 @@ use std::marker::PhantomData;
 
 use schemars::{SchemaGenerator, generate::SchemaSettings};
 use serde_json::Value;
-use smr_model::Feature;
 
 use crate::{
     Access, ReadQuery,
@@ -57,8 +56,6 @@ pub struct Route {
     pub path: &'static str,
     /// Who may use it.
     pub access: Access,
-    /// Every release with this feature serves the route. Older ones may reject it as unknown.
-    pub since: Feature,
     /// Whether it reads the keyspace, and therefore accepts [`ReadQuery`].
     pub stale: bool,
     /// Whether the server's request timeout applies until the response begins.
@@ -147,7 +144,7 @@ macro_rules! endpoints {
     ($(
         $(#[doc = $comment:literal])+
         $name:ident: $method:ident $path:literal,
-            access: $access:ident, since: $since:ident, stale: $stale:literal,
+            access: $access:ident, stale: $stale:literal,
             timeout: $timeout:literal, query: $query:ty, body: $body:ty, response: $response:ty;
     )*) => {
         $(
@@ -164,7 +161,6 @@ macro_rules! endpoints {
                     method: $crate::Method::$method,
                     path: $path,
                     access: $crate::Access::$access,
-                    since: smr_model::Feature::$since,
                     stale: $stale,
                     timeout: $timeout,
                     query: schemars::SchemaGenerator::subschema_for::<$query>,
@@ -201,11 +197,6 @@ mod tests {
         assert_eq!(find("sync"), Some(&REQUEST_GITOPS.route));
         assert_eq!(find(""), None);
         assert_eq!(find("sync/now"), None);
-    }
-
-    #[test]
-    fn a_new_route_does_not_claim_to_be_in_every_release() {
-        assert_eq!(ALL.iter().filter(|route| route.since == Feature::Base).count(), 50);
     }
 
     #[test]

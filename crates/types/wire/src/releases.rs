@@ -115,7 +115,7 @@ pub struct ObjectVerdict {
 pub struct VerdictList {
     /// Keyspace revision of this response.
     pub revision: u64,
-    /// Whether the leader stores verdicts. It does not while a member is older.
+    /// Always true. A client of 0.6 takes its absence for a leader that stores no verdicts.
     pub is_judged: bool,
     /// One for each service, and then one for each replica.
     pub items: Vec<ServiceVerdict>,

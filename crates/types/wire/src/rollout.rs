@@ -23,7 +23,7 @@ pub struct RolloutView {
     /// The current or most recent rollout; absent if there has been none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
-    /// The leader's verdict on `generation`; absent while a member is older.
+    /// The leader's verdict on `generation`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<smr_model::ReleaseStatus>,
     /// The replicas, in order of their index.

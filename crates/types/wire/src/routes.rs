@@ -24,7 +24,7 @@ pub const BACKUP: &str = endpoints::CREATE_BACKUP.route.path;
 pub const CONNECT: &str = endpoints::CONNECT.route.path;
 
 /// Response header of [`endpoints::READ_LOGS`]: a comma-separated list of the filter parameters
-/// that this node supports. Older nodes ignore `until` and `find` and do not send the header.
+/// that this node supports. A client of 0.6 refuses to filter without it.
 pub const LOG_FILTERS_HEADER: &str = "smr-log-parameters";
 /// Request header of [`BACKUP`]: a lock that the caller derives from a passphrase. The data key is
 /// stored in the backup under this lock.

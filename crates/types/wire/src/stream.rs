@@ -51,7 +51,7 @@ pub struct WatchQuery {
     pub from: Option<u64>,
     /// Resource types to watch. `all` (default) means objects and replicas. Otherwise a
     /// comma-separated list of `objects`, `replicas`, `nodes` and `rollouts`; each event then names
-    /// its type in `what`. Older nodes reject `nodes`, `rollouts` and lists with `bad_request`.
+    /// its type in `what`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,
     /// Only this kind of object.

@@ -47,10 +47,6 @@ impl Records for Node {
     fn sign(&self, text: &str) -> String {
         format!("signed {text}")
     }
-
-    fn member_without(&self, _: smr_model::Feature) -> Result<Option<String>, PlanError> {
-        Ok(None)
-    }
 }
 
 impl Node {

@@ -163,19 +163,6 @@ async fn log_streams_are_demultiplexed() {
 }
 
 #[tokio::test]
-async fn unfiltered_logs_from_an_older_node_are_an_error() {
-    let world = World::new();
-    let fake = Fake::start(&world, |request| {
-        assert_eq!(request.line, "GET /api/v1/replicas/a/a-b-1/logs?find=a%7Cb");
-        stream(&["\u{1}\0\0\0\0\0\0\u{2}hi"], false)
-    })
-    .await;
-    let query = LogQuery { find: Some("a|b".to_owned()), ..LogQuery::default() };
-    let err = world.client(fake.port).logs("a", "a-b-1", &query).await.err().unwrap();
-    assert_eq!(err.code(), Some(Code::BadRequest));
-}
-
-#[tokio::test]
 async fn a_node_before_the_previous_release_is_refused_and_gets_no_write() {
     let world = World::new();
     let key = ObjectKey::new(Kind::Secret, "a", "b");

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use smr_keyspace::OBJECTS;
 use smr_model::{
-    DEFAULT_PREFIX, Definition, Feature, Kind, ObjectKey, copied_digest, copy_name, full_image_name,
+    DEFAULT_PREFIX, Definition, Kind, ObjectKey, copied_digest, copy_name, full_image_name,
 };
 use smr_wire::{BuildList, BuiltImage};
 
@@ -82,13 +82,6 @@ impl Control {
                 let latest = latest.or_else(|| self.earlier_build(definition, &image));
                 if new.is_none() && latest.is_none() {
                     continue;
-                }
-                if let Some(node) = self.older_node(Feature::Shipping)?.filter(|_| new.is_some()) {
-                    return Err(Error::OlderNode {
-                        key: Box::new(key),
-                        fields: vec!["build".to_owned()],
-                        node,
-                    });
                 }
                 let stored = self.stored_object(&key)?;
                 let pushed = self.pushed_image(&image)?.map_or(Timestamp::MIN, |it| it.time);

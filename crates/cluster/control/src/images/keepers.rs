@@ -8,7 +8,7 @@ use std::{
 use futures_util::future::join_all;
 use smr_keyspace::{NODE_SETTINGS, NODES};
 use smr_model::{
-    Availability, DiskState, Feature, Health, Member, ObjectKey, copied_digest, full_image_name,
+    Availability, DiskState, Health, Member, ObjectKey, copied_digest, full_image_name,
 };
 use smr_wire::{KeptImage, KeptImageList};
 use tokio::time::timeout;
@@ -109,9 +109,7 @@ impl Control {
             let is_drained = self
                 .row(&NODE_SETTINGS.key(id))?
                 .is_some_and(|it| it.availability == Availability::Drain);
-            let status = self.row(&NODES.key(id))?.filter(|it| {
-                !is_drained && smr_model::NodeFeatures::from(it).has(Feature::Shipping)
-            });
+            let status = self.row(&NODES.key(id))?.filter(|_| !is_drained);
             candidates
                 .extend(status.map(|it| (id, it.disk.map(|it| it.state).unwrap_or_default())));
         }

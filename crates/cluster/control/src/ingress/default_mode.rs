@@ -5,7 +5,7 @@
 
 use smr_keyspace::NODES;
 use smr_model::{
-    Feature, HTTP_PORTS, MAX_INGRESS_PORTS, ObjectKey, PortBinding, Protocol, published_ports,
+    HTTP_PORTS, MAX_INGRESS_PORTS, ObjectKey, PortBinding, Protocol, published_ports,
     spec::{ContainersSpec, Port, PortMode},
 };
 
@@ -76,10 +76,7 @@ impl Control {
     fn forwarding_nodes(&self) -> Result<Option<Vec<HostReservations>>, Error> {
         let (members, leases) = (self.members()?, self.network().state()?.leases);
         let has_subnet = |id| leases.values().any(|lease| lease.node() == Some(id));
-        if members.is_empty()
-            || !members.iter().all(|member| has_subnet(member.id))
-            || self.older_node(Feature::Ingress)?.is_some()
-        {
+        if members.is_empty() || !members.iter().all(|member| has_subnet(member.id)) {
             return Ok(None);
         }
         Ok(Some(self.network().host_reservations()?.into_values().flatten().collect()))

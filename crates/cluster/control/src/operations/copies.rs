@@ -1,6 +1,5 @@
 //! Requests about copies: listing them, failing over to one, deleting one, and returning to an old one.
 
-use smr_model::Feature;
 use smr_operations::{Plan, StoredCopy};
 use smr_wire::{CopyAction, CopyRequest, CopyView, VolumePlace, VolumePlaced};
 
@@ -38,7 +37,6 @@ impl Control {
         actor: &Actor,
     ) -> Result<CopyView, Error> {
         self.update("volume copy", async |tx| {
-            self.require_feature(Feature::VolumeCopies)?;
             let change = |plan: &mut Plan<'_>| match &request.action {
                 CopyAction::Failover(replica) => plan.fail_over(replica),
                 CopyAction::Discard(VolumePlace { volume, node, .. }) => {
@@ -62,9 +60,6 @@ impl Control {
     ) -> Result<Option<VolumePlaced>, Error> {
         let VolumePlace { volume, node, may_be_empty } = request;
         self.update(&format!("volume {volume}"), async |tx| {
-            if *may_be_empty {
-                self.require_feature(Feature::DataIdentity)?;
-            }
             let node = self.find_member(node)?.id;
             let place = |plan: &mut Plan<'_>| {
                 Ok(plan.revive_copy(volume, node)?.is_some()

@@ -1,7 +1,6 @@
 //! Gives the decisions of `smr-operations` this node's keyspace, and stores their changes.
 
 use jiff::Timestamp;
-use smr_model::Feature;
 use smr_operations::{Changes, Duty, Plan, PlanError, Records, StoredObject};
 use smr_state::{KeyValue, RangeQuery, Revision};
 
@@ -38,10 +37,6 @@ impl Records for Control {
     fn verifies(&self, text: &str, signature: &str) -> bool {
         self.data_key().verifies(SIGNATURE_LABEL, text.as_bytes(), signature.as_bytes())
     }
-
-    fn member_without(&self, feature: Feature) -> Result<Option<String>, PlanError> {
-        Ok(self.older_node(feature)?)
-    }
 }
 
 impl From<Error> for PlanError {
@@ -62,9 +57,6 @@ impl From<PlanError> for Error {
             PlanError::Refused { message, hint } => Self::VolumeRefused { message, hint },
             PlanError::Parameter { name, value, allowed } => {
                 Self::Parameter { name, value, allowed }
-            }
-            PlanError::OlderMember(node) => {
-                Self::OlderMember { feature: Feature::VolumeCopies, node }
             }
             PlanError::Conflict | PlanError::NeedsCluster => {
                 Self::Contended { key: "volume copies".to_owned() }

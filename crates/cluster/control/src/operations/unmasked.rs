@@ -12,14 +12,10 @@ const REMOVED: &str = "an upgrade has removed this error, because it may have qu
 const BATCH_SIZE: usize = 100;
 
 impl Control {
-    /// Does that once after the last member was upgraded. Nothing tells an old
-    /// message from a new one, so a row records that it is done, and goes if an older member appears.
-    pub async fn remove_unmasked_messages(&self, all_members_mask: bool) -> Result<(), Error> {
-        if self.has_row(&RUNS_MASKED)? == all_members_mask {
+    /// Does that once. Nothing tells an old message from a new one, so a row records that it is done.
+    pub async fn remove_unmasked_messages(&self) -> Result<(), Error> {
+        if self.has_row(&RUNS_MASKED)? {
             return Ok(());
-        }
-        if !all_members_mask {
-            return self.write(vec![RUNS_MASKED.delete()]).await.map(drop);
         }
         // Each table quotes those before it.
         for query in [JOB_RUNS.query(), SCHEDULES.query(), ALERTS.query(), EVENTS.query()] {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::{OBJECTS, PAST_RELEASES, RELEASES, service_of};
-use smr_model::{Definition, Feature, Kind, ObjectKey, Orphan, Release, ReleaseState};
+use smr_model::{Definition, Kind, ObjectKey, Orphan, Release, ReleaseState};
 use smr_placement::project::{Author, Member, ProjectChange, StoredOrphan, plan_release};
 use smr_wire::{ApplyAction, ApplyResult};
 
@@ -42,8 +42,7 @@ impl Control {
         let Attempt { request, digests, actor, .. } = attempt;
         let mut planned = PlannedReleases::default();
 
-        // An older leader would neither hold services back nor remove orphans.
-        if projects.by_group.is_empty() || self.older_node(Feature::ProjectReleases)?.is_some() {
+        if projects.by_group.is_empty() {
             planned.remove_now = leaving.iter().cloned().collect();
             return Ok(planned);
         }

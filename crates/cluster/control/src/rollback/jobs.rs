@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_model::{Feature, ReplicaState};
+use smr_model::ReplicaState;
 use smr_placement::release::RollbackCause;
 use smr_wire::ReleaseOutcome;
 
@@ -16,9 +16,6 @@ impl Control {
         selection: Selection,
         cause: RollbackCause,
     ) -> Result<Selection, Error> {
-        if self.older_node(Feature::Shipping)?.is_some() {
-            return Ok(selection);
-        }
         let Selection { targets: selected, mut notes } = selection;
         let (mut steps, mut targets, mut awaited) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
         for service in &selected {

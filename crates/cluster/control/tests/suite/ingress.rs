@@ -118,22 +118,6 @@ async fn apply_says_who_answers_on_a_shared_port() {
     assert_eq!(preview.unwrap().displaced, [key("z")]);
 }
 
-#[tokio::test]
-async fn routes_and_ingress_ports_wait_for_older_nodes() {
-    let it = control().await;
-    let older = smr_model::NodeStatus {
-        definitions: smr_model::Feature::Ingress.level() - 1,
-        ..node_status(2)
-    };
-    it.put_node(&older).await.unwrap();
-    let ingress = object("a", "ports: [{container: 80, host: 81, mode: ingress}]");
-    check_refused(&it, &ingress, "uses `spec.ports[0].mode`, which node `node-2`").await;
-    check_refused(&it, &object("a", "routes: [a.test]"), "uses `spec.routes`").await;
-    apply(&it, &object("a", "ports: [{container: 80, host: 81, mode: host}]")).await;
-    it.put_node(&node_status(2)).await.unwrap();
-    apply(&it, &ingress).await;
-}
-
 /// Returns a `certkey` object with a certificate for `name` that expires in `year`.
 fn certkey(name: &str, year: i32, has_own_key: bool) -> String {
     let mut parameters = CertificateParams::new([name.to_owned()]).unwrap();
@@ -215,12 +199,6 @@ async fn a_new_object_gets_ingress_ports_where_they_are_possible_and_useful() {
     let nodes: Vec<_> = plan.replicas.iter().map(|it| it.node_id).collect();
     assert_eq!((nodes, plan.warnings.len()), (vec![Some(1); 2], 0), "{plan:?}");
 
-    let older = smr_model::NodeStatus {
-        definitions: smr_model::Feature::Ingress.level() - 1,
-        ..node_status(1)
-    };
-    it.put_node(&older).await.unwrap();
-    assert_eq!(modes(&it, "older", "81>80", "").await, "-");
     assert_eq!(modes(&founded().await, "no-overlay", "81>80", "").await, "-");
 }
 

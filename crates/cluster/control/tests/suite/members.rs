@@ -365,3 +365,21 @@ async fn a_binary_joins_unless_it_is_older_than_every_member() {
     it.put_node(&NodeStatus { definitions: PREVIOUS_LEVEL, ..node_status(1) }).await.unwrap();
     join(&it, &late, &admin()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_new_field_is_refused_while_a_member_has_the_previous_level() {
+    use crate::support::node_status;
+
+    let it = founded().await;
+    let text = "kind: containers\nmeta: {group: g, name: web}\n\
+                spec: {image: x, tag: '1', preStop: [{command: [sync]}]}\n";
+    let previous =
+        smr_model::NodeStatus { definitions: smr_model::PREVIOUS_LEVEL, ..node_status(1) };
+
+    it.put_node(&previous).await.unwrap();
+    let error = it.apply(text, "f", false, &kim()).await.unwrap_err();
+    assert!(error.to_string().contains("uses `spec.preStop`, which node"), "{error}");
+
+    it.put_node(&node_status(1)).await.unwrap();
+    it.apply(text, "f", false, &kim()).await.unwrap();
+}

@@ -218,7 +218,7 @@ async fn roll_back(it: &Control, kind: &str, key: &ObjectKey) {
     match kind {
         "automatic" => {
             fail(it, key, 1, RolloutState::RollingBack).await;
-            assert!(it.store_automatic_rollback(key).await.unwrap());
+            it.store_automatic_rollback(key).await.unwrap();
             return;
         }
         "undo" => {

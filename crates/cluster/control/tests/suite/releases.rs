@@ -2,13 +2,13 @@
 
 use smr_control::{Control, DecryptedObject, Error, KEPT_GENERATIONS, Report};
 use smr_keyspace::{HISTORY, ROLLOUTS};
-use smr_model::{Kind, NodeStatus, ObjectKey, Rollout, RolloutState, Spec};
+use smr_model::{Kind, ObjectKey, Rollout, RolloutState, Spec};
 use smr_state::{Op, Txn};
 use smr_wire::{
     ApplyAction, ApplyResponse, ReleaseOutcome, RollbackRequest, RollbackResponse, RolloutAction,
 };
 
-use crate::support::{control, kim, node_status, status};
+use crate::support::{control, kim, status};
 
 fn key(kind: Kind, name: &str) -> ObjectKey {
     ObjectKey::new(kind, "g", name)
@@ -89,7 +89,7 @@ pub(crate) async fn fail(it: &Control, key: &ObjectKey, from: u64, state: Rollou
 
 async fn roll_back_automatically(it: &Control, key: &ObjectKey, from: u64) {
     fail(it, key, from, RolloutState::RollingBack).await;
-    assert!(it.store_automatic_rollback(key).await.unwrap());
+    it.store_automatic_rollback(key).await.unwrap();
 }
 
 async fn roll_back(it: &Control) -> Result<RollbackResponse, Error> {
@@ -149,21 +149,13 @@ async fn a_failed_release_of_a_secret_alone_can_be_tried_again() {
 }
 
 #[tokio::test]
-async fn a_rollback_of_an_older_version_is_stored_once_all_members_are_upgraded() {
+async fn a_rollback_of_an_older_version_is_stored_once() {
     let it = control().await;
-    it.put_node(&NodeStatus {
-        definitions: smr_model::Feature::Releases.level() - 1,
-        ..node_status(1)
-    })
-    .await
-    .unwrap();
     apply(&it, &service("web", 1, 2, "")).await;
     apply(&it, &service("web", 2, 5, "")).await;
     fail(&it, &web(), 1, RolloutState::RolledBack).await;
-    assert!(!it.store_automatic_rollback(&web()).await.unwrap());
-    it.put_node(&node_status(1)).await.unwrap();
     for _ in 0..2 {
-        assert!(it.store_automatic_rollback(&web()).await.unwrap());
+        it.store_automatic_rollback(&web()).await.unwrap();
         assert_eq!(stored(&it, &web()).await.generation, 3);
     }
     assert_eq!(tag_and_count(&it, "web").await, ("1".to_owned(), 5), "the replicas that run stay");

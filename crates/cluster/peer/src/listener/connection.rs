@@ -38,7 +38,7 @@ const HTTP1_BUFFER_BYTES: usize = 128 << 10;
 /// What a connection is for, according to its ALPN protocol.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// Consensus and pings. An older node opens all its HTTP/2 connections this way.
+    /// Consensus and pings.
     Consensus,
     /// Images and the requests of users.
     Bulk,

@@ -19,8 +19,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_mins(15);
 
 impl Peers {
-    /// Returns the images on node `target` that match the query. An older node rejects the request
-    /// with [`crate::Refusal::Path`].
+    /// Returns the images on node `target` that match the query.
     pub async fn images(
         &self,
         target: u64,

@@ -1,8 +1,6 @@
 //! The effect of deleting a `gitops` object on the objects it created.
 
-use smr_keyspace::{NODES, Raw};
 use smr_model::Kind;
-use smr_state::Txn;
 use smr_wire::GitopsState;
 
 use super::support::{Fixture, configuration, kim};
@@ -21,15 +19,6 @@ async fn a_released_application_stays_and_has_no_owner() {
         it.wait("a sync", || it.status("app").state == GitopsState::InSync).await;
     };
     in_sync().await;
-
-    // A leader with an older version would delete the released objects.
-    let node = NODES.view::<Raw>().key(9);
-    let older = node.put_raw(r#"{"name": "old", "definitions": 1}"#);
-    it.control.store().txn(Txn::new().then(older)).await.unwrap();
-    let refused = it.control.release_gitops("g", "app", &kim()).await.unwrap_err();
-    assert!(refused.to_string().contains("`old` runs an older version"), "{refused}");
-    it.control.store().txn(Txn::new().then(node.delete())).await.unwrap();
-    assert_eq!(it.refresh("app").await.state, GitopsState::InSync);
 
     it.control.release_gitops("g", "app", &kim()).await.unwrap();
     let is_over = || {

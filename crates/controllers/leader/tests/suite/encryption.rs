@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 use smr_control::{Actor, Control};
-use smr_keyspace::{JOB_RUNS, NODES, OBJECTS, ROLLOUTS, RUNS_MASKED, SCHEDULES};
-use smr_model::{NodeStatus, ReplicaKey};
+use smr_keyspace::{JOB_RUNS, OBJECTS, ROLLOUTS, RUNS_MASKED, SCHEDULES};
+use smr_model::ReplicaKey;
 use smr_store::{RangeQuery, Store};
 use tempfile::TempDir;
 
@@ -18,17 +18,13 @@ fn is_readable(control: &Control) -> bool {
 }
 
 #[tokio::test]
-async fn variables_are_encrypted_when_the_last_older_member_is_gone_and_nothing_is_rolled_out() {
+async fn stored_variables_are_encrypted_and_nothing_is_rolled_out() {
     let dir = TempDir::new().unwrap();
     let store = Store::open(smr_store::Options::new(dir.path())).await.unwrap();
     let control = control(store, 1);
     for id in [1, 2] {
         admit(&control, id).await;
     }
-    let second = control.store().get(&NODES.path(2)).unwrap().unwrap();
-    let second: NodeStatus = serde_json::from_slice(&second.value).unwrap();
-    put(&control, NODES.path(2), &NodeStatus { encrypts_variables: false, ..second.clone() }).await;
-    assert!(control.older_node(smr_model::Feature::EncryptedVariables).unwrap().is_some());
 
     let more = format!("{UNIFORM}  envs: [PASSWORD=hunter2]\n");
     apply(&control, &containers("web", "1", 2, &more)).await;
@@ -41,13 +37,13 @@ async fn variables_are_encrypted_when_the_last_older_member_is_gone_and_nothing_
     record["sealed"] = Value::Null;
     put(&control, path, &record).await;
 
+    assert!(is_readable(&control));
+
     let _agents = agents(&control, &[]);
     let _leader = lead(&control, &FakeNet::default());
     until(&control, "it is placed", || assignments(&control, "web").len() == 2).await;
-    assert!(is_readable(&control), "the older member might write it again");
     let placed = assignments(&control, "web");
 
-    put(&control, NODES.path(2), &second).await;
     until(&control, "it is encrypted", || !is_readable(&control)).await;
     // Place another object to be sure that the leader has processed the change.
     apply(&control, &containers("next", "1", 1, UNIFORM)).await;
@@ -81,6 +77,6 @@ async fn the_errors_of_older_runs_are_removed_once() {
     until(&control, "they are removed", || control.has_row(&RUNS_MASKED).unwrap()).await;
     assert_eq!(readable(), 0);
     put(&control, row, &run).await;
-    control.remove_unmasked_messages(true).await.unwrap();
+    control.remove_unmasked_messages().await.unwrap();
     assert!(readable() > 0, "a message of this version was removed");
 }

@@ -7,12 +7,12 @@ use std::{
 
 use futures_util::future::join_all;
 use smr_control::{Actor, ApplyRequest, Control};
-use smr_keyspace::{NODES, SERVICE_ADDRESSES};
+use smr_keyspace::SERVICE_ADDRESSES;
 use smr_mesh::NetworkConfig;
-use smr_model::{NodeStatus, ServiceAddresses};
+use smr_model::ServiceAddresses;
 use smr_pki::Role;
 
-use crate::support::{admit, apply, cluster, containers, key, put};
+use crate::support::{apply, cluster, containers, key};
 
 const VIP: &str = "  endpoint: vip\n";
 
@@ -55,24 +55,6 @@ async fn an_object_that_asks_has_one_address_until_it_is_removed() {
     assert_eq!(on_bridge(&it.control, "web"), first);
     it.apply(&containers("web", "1", 1, "  endpoint: dns\n")).await;
     assert_eq!(addresses(&it.control, "web"), None);
-}
-
-#[tokio::test]
-async fn with_an_older_member_nothing_is_rejected_and_no_addresses_are_assigned() {
-    let it = cluster(2).await;
-    create_network(&it.control).await;
-    let second = it.control.store().get(&NODES.path(2)).unwrap().unwrap();
-    let second: NodeStatus = serde_json::from_slice(&second.value).unwrap();
-    put(&it.control, NODES.path(2), &NodeStatus { definitions: 2, ..second }).await;
-
-    let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
-    let text = containers("web", "1", 1, VIP);
-    let answer = it.control.apply(&text, "t.yaml", false, &kim).await.unwrap();
-    let output = answer.warnings.iter().map(|it| it.message.as_str()).collect::<Vec<_>>().join("");
-    assert!(output.contains("once node `node-2` is upgraded"), "{output}");
-    assert_eq!(addresses(&it.control, "web"), None);
-    admit(&it.control, 2).await;
-    it.until("it has an address", || on_bridge(&it.control, "web").is_some()).await;
 }
 
 #[tokio::test]

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::{StreamExt as _, future::ready, stream};
 use jiff::Timestamp;
 use smr_control::log_lines::{Lines, LogNodes, gap, merge_nodes, produce};
-use smr_keyspace::{HEALTH, NODES};
-use smr_model::{Feature, NodeFeatures};
+use smr_keyspace::HEALTH;
 use smr_wire::{ApiError, Code, LineKind, LinesQuery, LogLine, LogScope};
 
 use super::NodeHistory;
@@ -16,13 +15,7 @@ const MAX_REPLICAS: usize = 1000;
 
 impl LogNodes for NodeHistory {
     fn open(&self, node: u64, query: LinesQuery) -> Lines {
-        let control = &self.others.control;
-        let features = control.row(&NODES.view::<NodeFeatures>().key(node)).ok().flatten();
-
-        // An older node refuses parameters that it does not know.
-        let is_current = features.is_some_and(|it| it.has(Feature::Monitoring));
-        let context = query.context && is_current;
-        let query = LinesQuery { local: true, context, resumable: is_current, ..query };
+        let query = LinesQuery { local: true, resumable: true, ..query };
 
         let this = self.clone();
         let lines = async move {

@@ -17,7 +17,7 @@ use crate::{
 pub const DEFAULT_CONTEXT: &str = "default";
 
 const ACTIVE_FILE: &str = ".active";
-/// Suffix of the export keys that older tools store next to the contexts.
+/// Suffix of the export keys that simplecontainer stores next to the contexts.
 const KEY_SUFFIX: &str = ".key";
 
 /// A directory of contexts. It is not created until a context is saved.

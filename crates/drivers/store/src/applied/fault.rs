@@ -14,8 +14,6 @@ pub(crate) enum Fault {
     Marker,
     #[error("the process exited while the applied state was being written")]
     Unfinished,
-    #[error("the applied state was written by a different version of smr")]
-    Version,
     #[error("not enough disk space for the applied state; free up space")]
     Full,
     #[error("stored record `{key}` is corrupt")]

@@ -228,19 +228,6 @@ fn history_that_lost_anything_anywhere_is_noticed() {
     }
 }
 
-/// Older versions kept history in sled. Each version must detect a state written by the other.
-#[test]
-fn states_of_older_and_newer_versions_reject_each_other() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("state");
-    let mut both = Both::open(&dir);
-    both.put(0..3, 10);
-    both.applied.close();
-    make_old(&dir);
-    let opened = Applied::open(&dir, 1024 * 1024).map(|_| ());
-    assert!(matches!(opened, Err(Fault::Version)), "{opened:?}");
-}
-
 #[test]
 fn an_incompletely_written_state_is_refused() {
     let root = tempfile::tempdir().unwrap();
@@ -260,30 +247,12 @@ fn make_unfinished(dir: &Path) {
     db.flush().unwrap();
 }
 
-/// Simulates the state of an older version, except for its history.
-fn make_old(dir: &Path) {
-    let db = open_sled(dir, 1024 * 1024).unwrap();
-    assert!(
-        !db.is_empty() && db.get(OLD_MARKER_KEY).unwrap().is_none(),
-        "it takes this for damage"
-    );
-    let StoredMarker { marker, .. } =
-        postcard::from_bytes(&db.remove(MARKER_KEY).unwrap().unwrap()).unwrap();
-    db.insert(OLD_MARKER_KEY, postcard::to_stdvec(&marker).unwrap()).unwrap();
-    db.flush().unwrap();
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unusable_state_is_rebuilt_with_its_history() {
     let root = tempfile::tempdir().unwrap();
     let mut options = crate::Options::new(root.path());
     options.keep_entries = 5;
-    for (has_snapshot, spoil) in [
-        (false, make_old as fn(&Path)),
-        (true, make_old),
-        (false, make_unfinished),
-        (true, make_unfinished),
-    ] {
+    for has_snapshot in [false, true] {
         let store = crate::Store::open(options.clone()).await.unwrap();
         for key in 0..20 {
             store.put(format!("/{key}"), "x").await.unwrap();
@@ -296,7 +265,7 @@ async fn an_unusable_state_is_rebuilt_with_its_history() {
         }
         let newest = store.revision();
         store.shutdown().await;
-        spoil(&root.path().join("state"));
+        make_unfinished(&root.path().join("state"));
         let store = crate::Store::open(options.clone()).await.unwrap();
         let mut watch = store.watch(KeyRange::prefix("/"), Some(2)).unwrap();
         for revision in 2..=newest {

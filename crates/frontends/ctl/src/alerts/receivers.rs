@@ -4,10 +4,9 @@ use std::path::Path;
 
 use smr_cli_runtime::{args::AlertsAddArgs, error::Error, prompt, settings::Settings};
 use smr_config::ReceiverType;
-use smr_model::Feature;
 use smr_wire::{ReceiverQuery, ReceiverSpec, Secret};
 
-use crate::{DONE, Outcome, older_nodes, with_progress_note};
+use crate::{DONE, Outcome, with_progress_note};
 
 pub(super) async fn add(settings: &Settings, args: AlertsAddArgs) -> Outcome {
     let url = if args.url == "-" { prompt::read_input()? } else { args.url };
@@ -26,7 +25,6 @@ pub(super) async fn add(settings: &Settings, args: AlertsAddArgs) -> Outcome {
     };
 
     let client = settings.client()?;
-    older_nodes::require(&client.nodes().await?.items, Feature::Monitoring, "alerts add")?;
     let query = ReceiverQuery { skip_test: args.no_test };
     let adding = client.put_receiver(&args.name, &query, &spec);
     let added = with_progress_note(settings, "testing the receiver", adding).await?;
@@ -41,7 +39,6 @@ pub(super) async fn add(settings: &Settings, args: AlertsAddArgs) -> Outcome {
 
 pub(super) async fn remove(settings: &Settings, name: &str) -> Outcome {
     let client = settings.client()?;
-    older_nodes::require(&client.nodes().await?.items, Feature::Monitoring, "alerts rm")?;
 
     let removed = client.delete_receiver(name.trim_start_matches("receiver/")).await?;
     settings.printer.line(format_args!("receiver/{}: removed", removed.name))?;

@@ -24,7 +24,6 @@ pub(super) async fn run(
             "give its directory or its files",
         ));
     }
-    take_over::require_support(client, "--take-over").await?;
 
     let mut query = input.describe(ApplyQuery { settle: false, ..query });
     let request = TakeOverRequest {

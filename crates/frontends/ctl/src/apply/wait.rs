@@ -76,14 +76,7 @@ async fn until_served(
     }
 
     let unchanged = all().filter(|it| it.action == ApplyAction::Unchanged).map(|it| &it.key);
-    let still_exist = async {
-        if body.project.is_some() && response.releases.is_empty() {
-            crate::compat::require_services(client, &applied).await?;
-        }
-        Ok(())
-    };
-    let ((), (), addresses) = tokio::try_join!(
-        still_exist,
+    let ((), addresses) = tokio::try_join!(
         refuse_broken(client, unchanged.collect()),
         published_addresses(client, &applied, body.is_project),
     )?;

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, io, process::Stdio};
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_client::Client;
 use smr_engine::{DockerEngine, ImageStore as _, Owner};
-use smr_model::{Feature, full_image_name, platform_arch};
+use smr_model::{full_image_name, platform_arch};
 use smr_pack::{BakeFile, BakeOutput, BuildPlan};
 use smr_wire::{ApiError, BuiltImage, Code, NodeView, ReplicaQuery};
 use tokio::{
@@ -30,8 +30,6 @@ pub(crate) async fn ship(
     let all_replicas = ReplicaQuery::default();
     let (nodes, replicas) = tokio::try_join!(client.nodes(), client.replicas(&all_replicas))?;
     let (nodes, replicas) = (nodes.items, replicas.items);
-    // An older node would move the tag for all projects.
-    crate::older_nodes::require(&nodes, Feature::Shipping, "--build")?;
 
     let run = format!("{}-{}", std::process::id(), jiff::Timestamp::now().as_nanosecond());
     let mut builds = Vec::<Build>::new();

@@ -29,7 +29,6 @@ pub(super) async fn run(
     args: &ImportSwarmArgs,
 ) -> Outcome {
     let client = settings.client()?;
-    take_over::require_support(&client, "--take-over").await?;
 
     // The node has gone on without the command that was interrupted.
     if let Some(name) = take_over_name(&args.dir)

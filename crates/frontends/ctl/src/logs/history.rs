@@ -10,10 +10,10 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Feature, ReplicaKey, ReplicaState, ReplicaStatus, docker_names::GROUP};
+use smr_model::{ReplicaKey, ReplicaState, ReplicaStatus, docker_names::GROUP};
 use smr_wire::{LineKind, LinesQuery, LogLine, LogScope, ReplicaQuery};
 
-use crate::{DONE, object_key, older_nodes, projects, replica};
+use crate::{DONE, object_key, projects, replica};
 
 /// The replicas that an argument means.
 struct Selection {
@@ -106,7 +106,7 @@ fn why_silent(status: &ReplicaStatus) -> Option<String> {
     Some(format!("`{name}` has not started: {}", reason.message))
 }
 
-/// Prints the logs and returns the exit code, or `None` if they are to be read from one container, or from older nodes.
+/// Prints the logs and returns the exit code, or `None` if they are to be read from one container.
 pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option<u8>, Error> {
     // A wrong argument is reported without a node.
     crate::replica_name(settings, &args.replica.replica)?;
@@ -131,13 +131,6 @@ pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option
     let is_one_each = is_other_container || (containers == LogScope::Current && !args.follow);
     if is_one_each && names.len() <= 1 && !is_project {
         return Ok(None);
-    }
-
-    let feature = if is_other_container { Feature::Monitoring } else { Feature::History };
-    let what = if args.all { "--all" } else { "logs PROJECT" };
-    match older_nodes::require(&client.nodes().await?.items, feature, what) {
-        Err(_) if !args.all && !is_project => return Ok(None),
-        other => other?,
     }
 
     let query = LinesQuery {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_client::Client;
 use smr_model::{Availability, Health, NodeRole};
-use smr_wire::{Code, NodePatch, NodeView, ReplicaQuery};
+use smr_wire::{NodePatch, NodeView, ReplicaQuery};
 
 use super::evacuation::Evacuation;
 use crate::{waiting, with_progress_note};
@@ -30,12 +30,7 @@ pub async fn drain(
     if stop {
         let change = NodePatch { stop, ..change };
         let stopping = client.patch_node(node, &change);
-        match with_progress_note(settings, "updating the node", stopping).await {
-            Ok(changed) => view = changed,
-            // Older nodes do not know `stop`, but their drain stops everything anyway.
-            Err(err) if is_unsupported(&err) => {}
-            Err(err) => return Err(err.into()),
-        }
+        view = with_progress_note(settings, "updating the node", stopping).await?;
     }
     let Some(timeout) = wait else { return Ok((view, None)) };
     wait_for_handover(settings, client, id).await;
@@ -78,9 +73,4 @@ async fn wait_for_handover(settings: &Settings, client: &Client, id: u64) {
             "warning: the cluster takes no changes while this node is off; `smrctl cluster status` shows why no other manager has taken its vote",
         );
     }
-}
-
-/// Returns whether the error means that the node did not understand the request.
-fn is_unsupported(err: &smr_client::Error) -> bool {
-    matches!(err.code(), Some(Code::BadRequest | Code::Invalid))
 }

@@ -8,7 +8,6 @@ use smr_model::{Reason, ReasonCode, ReplicaKey};
 use smr_wire::Object;
 
 use super::*;
-use crate::compat::{Progress, RemovalWait};
 
 fn web() -> ObjectKey {
     ObjectKey::new(Kind::Containers, "shop", "web")
@@ -47,11 +46,6 @@ fn replica(status: ReplicaStatus) -> WatchEvent {
     WatchEvent { key: Some(key), replica: Some(status), ..event(WatchKind::Put) }
 }
 
-fn gone(index: u32) -> WatchEvent {
-    let key = ObjectKey::new(Kind::Containers, "shop", format!("shop-web-{index}"));
-    WatchEvent { key: Some(key), ..event(WatchKind::Delete) }
-}
-
 /// Returns a `ReadinessWait` that has seen these events.
 fn after(events: impl IntoIterator<Item = WatchEvent>) -> ReadinessWait {
     let mut ready = ReadinessWait::new([(web(), 2)]);
@@ -69,11 +63,10 @@ fn all_replicas_of_the_new_definition_have_to_be_ready() {
     let new = replica(status(2, 2, ReplicaState::Running));
     let synced = event(WatchKind::Synced);
     let waits = after([object(2, two.clone()), one.clone(), old.clone(), synced.clone()]);
-    assert_eq!(waits.progress(), Progress::Waiting);
     assert_eq!(waits.counts(), (1, 2));
     assert_eq!(waits.missing(), ["containers/shop/shop-web-2: still has the previous definition"]);
     let done = after([object(2, two), one, old, synced, new]);
-    assert_eq!(done.progress(), Progress::Done(2));
+    assert_eq!(done.counts(), (2, 2));
     assert!(done.missing().is_empty());
 }
 
@@ -83,7 +76,7 @@ fn a_replica_whose_node_is_down_is_waited_for() {
     (lost.ready, lost.node_down) = (false, true);
     lost.reason = Some(Reason::new(ReasonCode::NodeUnavailable, "node `n` is down"));
     let waits = after([object(2, json!({})), replica(lost), event(WatchKind::Synced)]);
-    assert_eq!((waits.progress(), waits.counts()), (Progress::Waiting, (0, 1)));
+    assert_eq!(waits.counts(), (0, 1));
     assert_eq!(waits.missing(), ["containers/shop/shop-web-1: node_down: node `n` is down"]);
 }
 
@@ -94,23 +87,13 @@ fn a_global_workload_expects_one_replica_per_node() {
     let on = |index, state| replica(status(index, 2, state));
     let running = ReplicaState::Running;
     let none = after([object(2, everywhere.clone()), synced.clone()]);
-    assert_eq!(none.progress(), Progress::Waiting);
+    assert_eq!(none.counts(), (0, 1));
     let first = on(1, running);
     let second = on(2, ReplicaState::Pending);
     let waits = after([object(2, everywhere.clone()), first.clone(), second, synced.clone()]);
-    assert_eq!((waits.progress(), waits.counts()), (Progress::Waiting, (1, 2)));
+    assert_eq!(waits.counts(), (1, 2));
     let done = after([object(2, everywhere), first, on(2, running), synced]);
-    assert_eq!(done.progress(), Progress::Done(2));
-}
-
-#[test]
-fn nothing_is_decided_before_everything_was_seen() {
-    let events = [object(2, json!({})), replica(status(1, 2, ReplicaState::Running))];
-    assert_eq!(after(events.clone()).progress(), Progress::Waiting);
-    let mut ready = after(events.into_iter().chain([event(WatchKind::Synced)]));
-    assert_eq!(ready.progress(), Progress::Done(1));
-    ready.restart();
-    assert_eq!(ready.progress(), Progress::Waiting);
+    assert_eq!(done.counts(), (2, 2));
 }
 
 #[test]
@@ -118,55 +101,24 @@ fn completed_replicas_are_done_and_permanent_failures_are_reported() {
     let synced = event(WatchKind::Synced);
     let completed = replica(status(1, 2, ReplicaState::Completed));
     let ready = after([object(2, json!({})), synced.clone(), completed]);
-    assert_eq!(ready.progress(), Progress::Done(1));
+    assert_eq!(ready.counts(), (1, 1));
     let mut failed = status(1, 2, ReplicaState::Failed);
     failed.exit_code = Some(3);
     failed.reason = Some(Reason::new(ReasonCode::Exited, "terminated with exit code 3"));
     let ready = after([object(2, json!({})), synced, replica(failed)]);
-    assert_eq!(
-        ready.progress(),
-        Progress::Failed(vec![
-            "containers/shop/shop-web-1: failed: terminated with exit code 3".into()
-        ])
-    );
+    assert_eq!(ready.failed(), ["containers/shop/shop-web-1: failed: terminated with exit code 3"]);
 }
 
 #[test]
-fn a_crash_loop_and_a_refused_definition_end_the_wait_but_a_failed_pull_does_not() {
+fn a_crash_loop_and_a_refused_definition_are_reported_but_a_failed_pull_is_not() {
     let trouble = |state, code: ReasonCode| {
         let mut status = status(1, 2, state);
         status.reason = Some(Reason::new(code, "why"));
-        after([object(2, json!({})), event(WatchKind::Synced), replica(status)]).progress()
+        after([object(2, json!({})), event(WatchKind::Synced), replica(status)]).failed().len()
     };
-    assert!(matches!(trouble(ReplicaState::Backoff, ReasonCode::CrashLoop), Progress::Failed(_)));
-    assert!(matches!(
-        trouble(ReplicaState::DaemonFailure, ReasonCode::EngineRefused),
-        Progress::Failed(_)
-    ));
-    let pull = trouble(ReplicaState::DaemonFailure, ReasonCode::ImagePullFailed);
-    assert_eq!(pull, Progress::Waiting);
-}
-
-#[test]
-fn a_failure_of_the_previous_definition_does_not_count() {
-    let ready = after([
-        object(2, json!({})),
-        replica(status(1, 1, ReplicaState::Failed)),
-        event(WatchKind::Synced),
-    ]);
-    assert_eq!(ready.progress(), Progress::Waiting);
-}
-
-#[test]
-fn an_object_without_replicas_and_one_that_is_removed_are_done() {
-    let synced = event(WatchKind::Synced);
-    let none = after([object(2, json!({"replicas": 0})), synced.clone()]);
-    assert_eq!(none.progress(), Progress::Done(0));
-    let removed = WatchEvent { key: Some(web()), ..event(WatchKind::Delete) };
-    assert_eq!(after([synced.clone(), removed]).progress(), Progress::Done(0));
-    let missing = after([synced]);
-    assert_eq!(missing.progress(), Progress::Waiting);
-    assert_eq!(missing.missing(), ["containers/shop/web: no replica yet"]);
+    assert_eq!(trouble(ReplicaState::Backoff, ReasonCode::CrashLoop), 1);
+    assert_eq!(trouble(ReplicaState::DaemonFailure, ReasonCode::EngineRefused), 1);
+    assert_eq!(trouble(ReplicaState::DaemonFailure, ReasonCode::ImagePullFailed), 0);
 }
 
 #[test]
@@ -211,37 +163,6 @@ fn a_retried_failure_is_reported_once() {
 }
 
 #[test]
-fn an_object_is_gone_when_no_replica_is_left() {
-    let mut waits = RemovalWait::new([web(), ObjectKey::new(Kind::Secret, "shop", "s")]);
-    waits.observe(replica(status(1, 2, ReplicaState::Running)));
-    waits.observe(replica(status(2, 2, ReplicaState::Delete)));
-    waits.observe(event(WatchKind::Synced));
-    waits.observe(gone(1));
-    assert!(!waits.is_done());
-    assert_eq!(waits.missing(), ["containers/shop/shop-web-2: delete"]);
-    waits.observe(gone(2));
-    assert!(waits.is_done());
-    waits.restart();
-    assert!(!waits.is_done());
-}
-
-#[test]
-fn changed_replicas_without_a_readiness_check_are_monitored() {
-    let monitored = |spec, changed: &[ObjectKey], given| {
-        let mut ready = ReadinessWait::new([(web(), 2)]).monitoring(changed, given);
-        ready.observe(object(2, spec));
-        ready.observe(replica(status(1, 2, ReplicaState::Running)));
-        let since = *ready.ready_since.values().next().unwrap();
-        ready.monitored_until().map_or(0, |until| (until - since).as_secs())
-    };
-    assert_eq!(monitored(json!({}), &[web()], None), 5);
-    assert_eq!(monitored(json!({"update": {"monitor": "1m"}}), &[web()], None), 60);
-    assert_eq!(monitored(json!({}), &[web()], Some(Duration::from_secs(2))), 2);
-    assert_eq!(monitored(json!({"readiness": [{"tcp": "80"}]}), &[web()], None), 0);
-    assert_eq!(monitored(json!({}), &[], None), 0, "unchanged");
-}
-
-#[test]
 fn a_job_that_a_service_depends_on_must_complete() {
     let dependency = json!({"group": "shop", "name": "shop-web-1", "condition": "completed"});
     let spec = json!({"dependencies": [dependency]});
@@ -250,7 +171,7 @@ fn a_job_that_a_service_depends_on_must_complete() {
         replica(status(1, 2, ReplicaState::Running)),
         event(WatchKind::Synced),
     ]);
-    assert_eq!(wait.progress(), Progress::Waiting);
+    assert_eq!(wait.counts(), (0, 1));
     wait.observe(replica(status(1, 2, ReplicaState::Completed)));
-    assert_eq!(wait.progress(), Progress::Done(1));
+    assert_eq!(wait.counts(), (1, 1));
 }

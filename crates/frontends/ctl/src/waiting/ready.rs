@@ -19,10 +19,7 @@ use super::{
     step_output::StepOutput,
     verdicts::{Ending, Verdicts, stop_error},
 };
-use crate::{
-    compat,
-    wait_state::{ReadinessWait, line},
-};
+use crate::wait_state::{ReadinessWait, line};
 
 /// The limits for the log that is shown after a failure.
 const LOG_LINES: u64 = 20;
@@ -68,9 +65,6 @@ pub(crate) async fn ready(
     display.finish().await;
 
     let outcome = match ending {
-        Ok(Ok(Ending::NotJudged)) => {
-            compat::judge(printer, client, &mut wait, changed, deadline).await
-        }
         Ok(Ok(ending)) => conclude(client, &mut wait, ending).await.map(Some),
         Ok(Err(error)) => Err(error),
         Err(_) => Ok(None),
@@ -114,13 +108,13 @@ async fn follow(
     let mut ending = None;
     loop {
         // The closing lines count the replicas, so the watch must have listed them.
-        if let Some(ending) = ending.take_if(|it| wait.synced || matches!(it, Ending::NotJudged)) {
+        if let Some(ending) = ending.take_if(|_| wait.synced) {
             return Ok(ending);
         }
 
         tokio::select! {
             Some((end, blockers)) = answers.next(), if ending.is_none() => {
-                ending = end;
+                ending = end?;
                 display.set_blockers(blockers);
             }
             Some(update) = updates.next() => match update? {
@@ -145,7 +139,7 @@ async fn conclude(
     ending: Ending,
 ) -> Result<WaitOutcome, Error> {
     match ending {
-        Ending::Ready | Ending::NotJudged => Ok(WaitOutcome::Ready),
+        Ending::Ready => Ok(WaitOutcome::Ready),
         Ending::Monitored => Ok(WaitOutcome::Monitored),
         Ending::Canary(key) => Ok(WaitOutcome::Canary(key)),
         Ending::Stopped(verdict) => {

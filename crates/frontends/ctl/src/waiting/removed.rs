@@ -8,8 +8,8 @@ use smr_model::ObjectKey;
 use smr_wire::{AwaitedRemoval, DeleteResponse, VerdictRequest};
 use tokio::time::{sleep, timeout_at};
 
-use super::{RECONNECT_DELAY, Screen, with_total_timeout};
-use crate::{compat, inventory::POLL_INTERVAL};
+use super::{RECONNECT_DELAY, Screen};
+use crate::inventory::POLL_INTERVAL;
 
 /// Waits for the deleted objects, and for those that the leader has `pruned` with them.
 pub(crate) async fn removed(
@@ -33,11 +33,7 @@ pub(crate) async fn removed(
     screen.clear();
 
     match outcome {
-        Ok(Ok(())) => Ok(()),
-        // An older node does not know the request. Any other error occurs there again.
-        Ok(Err(_)) => compat::wait_for_removal(settings, client, responses, pruned, deadline)
-            .await
-            .map_err(|error| with_total_timeout(error, limit)),
+        Ok(result) => Ok(result?),
         Err(_) => {
             Err(Error::WaitTimeout { what: "gone".to_owned(), seconds: limit.as_secs(), missing })
         }

@@ -22,8 +22,6 @@ pub(super) enum Ending {
     Monitored,
     Canary(ObjectKey),
     Stopped(ServiceVerdict),
-    /// A node is too old to judge.
-    NotJudged,
 }
 
 /// The verdicts of one wait.
@@ -48,23 +46,23 @@ impl<'a> Verdicts<'a> {
     }
 
     /// Waits for the next answer. Returns the ending, if that answer has one.
-    pub(super) async fn next(&mut self) -> Option<Ending> {
+    pub(super) async fn next(&mut self) -> Result<Option<Ending>, Error> {
         if self.request.after.is_some() {
             tokio::time::sleep(MIN_INTERVAL).await;
         }
 
         match self.client.verdicts(&self.request).await {
-            Ok(list) if list.is_judged => self.latest = list,
+            Ok(list) => self.latest = list,
             // The watch of the replicas reports a connection that stays lost.
             Err(error) if error.is_transient() => {
                 tokio::time::sleep(RECONNECT_DELAY).await;
-                return None;
+                return Ok(None);
             }
-            Ok(_) | Err(_) => return Some(Ending::NotJudged),
+            Err(error) => return Err(error.into()),
         }
 
         self.request.after = Some(self.latest.revision);
-        self.ending(Instant::now())
+        Ok(self.ending(Instant::now()))
     }
 
     fn ending(&mut self, now: Instant) -> Option<Ending> {

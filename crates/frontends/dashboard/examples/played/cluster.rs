@@ -34,7 +34,6 @@ pub(crate) struct Played(Arc<Inner>);
 
 struct Inner {
     /// Whether the nodes run an earlier release, which has no combined watch.
-    older: bool,
     nodes: u32,
     replicas: Mutex<Vec<ReplicaStatus>>,
     news: broadcast::Sender<WatchEvent>,
@@ -51,15 +50,9 @@ impl Played {
     /// Creates a cluster of this size. One workload crashes, one waits for memory and one displays
     /// the XSS payload.
     pub(crate) fn new(nodes: u32, replicas: u32) -> Self {
-        Self::with_version(false, nodes, replicas)
-    }
-
-    /// Creates a cluster that simulates an earlier release if `older` is set.
-    pub(crate) fn with_version(older: bool, nodes: u32, replicas: u32) -> Self {
         let replicas = (0..replicas).map(|number| replica(number, nodes)).collect();
         let news = broadcast::Sender::new(4096);
         Self(Arc::new(Inner {
-            older,
             nodes,
             replicas: Mutex::new(replicas),
             news,
@@ -240,7 +233,7 @@ impl Played {
                 "availability": "active", "effectiveLabels": {"zone": format!("z{}", id % 3)},
                 "health": {"state": if id > 2 && id == self.0.nodes { "down" } else { "ready" }, "since": ago(31), "message": "silent for 31 s"},
             })).collect::<Vec<_>>()}),
-            ["problems", ..] if !self.0.older => json!({"items": self.problems()}),
+            ["problems", ..] => json!({"items": self.problems()}),
             ["alerts", ..] => json!({
                 "items": [{"object": "route/shop.example.com", "state": "no certificate", "reason": HOSTILE, "help": "smrctl get routes", "since": ago(600), "noted": ago(590), "times": 1}],
                 "receivers": [{"name": "ops", "type": "slack", "error": HOSTILE}],
@@ -326,17 +319,11 @@ impl Cluster for Played {
     async fn watch(&self, query: WatchQuery, _: bool) -> Result<Stream<StreamItem>, ApiError> {
         let news = self.0.news.subscribe();
         let words = query.what.unwrap_or_default();
-        if self.0.older && words.contains(',') {
-            return Err(ApiError::new(Code::BadRequest, "parameter `what` cannot be that"));
-        }
         let mut present = Vec::new();
         for what in
             Watched::ALL.into_iter().filter(|it| words.split(',').any(|word| word == it.as_str()))
         {
-            let one = || WatchEvent {
-                what: (!self.0.older).then_some(what),
-                ..WatchEvent::new(WatchKind::Put, 1)
-            };
+            let one = || WatchEvent { what: Some(what), ..WatchEvent::new(WatchKind::Put, 1) };
             match what {
                 Watched::Objects => present.extend(self.objects().into_iter().map(|object| {
                     WatchEvent { object: Some(serde_json::from_value(object).unwrap()), ..one() }

@@ -22,7 +22,7 @@ async fn follow(feed: &Feed) {
         follow: request.follow,
         tail: request.tail,
         since: request.since.and_then(|it| Timestamp::from_second(it).ok()),
-        find: feed.filter.as_ref().map(|it| it.expression.clone()),
+        find: feed.filter.clone(),
         context: true,
         resumable: true,
         ..LinesQuery::default()

@@ -14,7 +14,7 @@ pub(super) async fn read(feed: &Feed, replica: &str, job: &str, run: u64) -> Res
         follow: request.follow,
         tail: request.tail,
         since: request.since,
-        find: feed.filter.as_ref().map(|it| it.expression.clone()),
+        find: feed.filter.clone(),
         timestamps: true,
         ..LogQuery::default()
     };

@@ -256,11 +256,6 @@ async fn a_page_gets_a_snapshot_and_then_changes() {
     told(Played::new(3, 16)).await;
 }
 
-#[tokio::test]
-async fn a_page_gets_the_same_data_from_nodes_of_an_earlier_release() {
-    told(Played::with_version(true, 3, 16)).await;
-}
-
 async fn told(cluster: Played) {
     let rig = rig_of(cluster, false).await;
     let url = format!("ws://{}/-/stream", rig.address);

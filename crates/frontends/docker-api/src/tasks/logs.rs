@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use smr_control::{RelayBody, multiplexed_frame};
 use smr_docker_spec::Query;
 use smr_keyspace::{OBJECTS, STATUSES};
-use smr_model::{Feature, Kind};
+use smr_model::Kind;
 use smr_swarm_spec::task::{
     Task, TaskState,
     logs::{LogFormat, parse_since, task_details},
@@ -21,11 +21,7 @@ use smr_swarm_spec::task::{
 use smr_wire::{LineKind, LinesQuery, LogCursor, LogLine, LogScope};
 use tokio::{sync::mpsc, time::Instant};
 
-use super::{
-    compat::{self, MAX_FOLLOWED},
-    find_task,
-    service::ServiceTasks,
-};
+use super::{find_task, service::ServiceTasks};
 use crate::{
     call::{Call, read_body},
     reply::{self, Failure, Reply},
@@ -35,6 +31,10 @@ use crate::{
 
 /// The number of chunks that are buffered for the client.
 const QUEUED_CHUNKS: usize = 16;
+/// The most tasks that one request follows, which is as many as the cluster merges.
+const MAX_FOLLOWED: usize = 1000;
+/// The number of replicas in one query for a service with more than that. Their names are part of a URL.
+const BATCH_REPLICAS: usize = 100;
 /// The most lines in one chunk.
 const CHUNK_LINES: usize = 64;
 /// How long the task of a container is remembered. Its id changes once in a start-first update.
@@ -48,12 +48,12 @@ const STDERR: u8 = 2;
 const SYSTEM_ERROR: u8 = 3;
 
 /// A client's request, and the way back to it.
-pub(super) struct LogRequest {
-    pub(super) call: Call,
+struct LogRequest {
+    call: Call,
     /// The only task to read, if the request is for a single task.
-    pub(super) task: Option<String>,
-    pub(super) output: LogFormat,
-    pub(super) sender: mpsc::Sender<Bytes>,
+    task: Option<String>,
+    output: LogFormat,
+    sender: mpsc::Sender<Bytes>,
 }
 
 pub(super) async fn service_logs(call: Call, _: RelayBody) -> Reply {
@@ -70,14 +70,12 @@ async fn respond(call: Call, service: SwarmObject, task: Option<String>) -> Repl
     check_query(&call.query)?;
     let tasks = ServiceTasks::read(&call.api, service).await?;
 
-    let is_large =
-        task.is_none() && tasks.tasks().filter(|it| it.has_output()).count() > MAX_FOLLOWED;
+    let is_large = task.is_none() && replicas_of(&tasks).len() > MAX_FOLLOWED;
     if is_large && call.query.flag("follow") {
         let message =
             format!("cannot follow more than {MAX_FOLLOWED} tasks; follow single tasks instead");
         return Err(Failure::invalid(message));
     }
-    let needs_compat = is_large || call.control().older_node(Feature::Monitoring)?.is_some();
 
     let output = LogFormat {
         is_terminal: tasks.spec_at(tasks.service.object.generation).engine.tty,
@@ -89,11 +87,13 @@ async fn respond(call: Call, service: SwarmObject, task: Option<String>) -> Repl
     let request = LogRequest { call, task, output, sender: sender.clone() };
 
     let sending = async move {
-        if needs_compat {
-            compat::send_log(request, tasks).await;
+        let mut translator = Translator::new(request, tasks);
+        if is_large {
+            translator.copy_in_batches().await;
         } else {
-            Translator::new(request, tasks).run().await;
+            translator.copy_merged().await;
         }
+        translator.report_problems().await;
     };
     tokio::spawn(async move {
         tokio::select! {
@@ -104,6 +104,12 @@ async fn respond(call: Call, service: SwarmObject, task: Option<String>) -> Repl
 
     let chunks = stream::poll_fn(move |context| receiver.poll_recv(context));
     Ok(with_stream_type(reply::stream("", chunks), output_format(output.is_terminal), version))
+}
+
+/// Returns the replicas that have a task, as a [`LinesQuery`] names them.
+fn replicas_of(tasks: &ServiceTasks) -> Vec<String> {
+    let keys: BTreeSet<_> = tasks.tasks().map(|task| &task.status.key).collect();
+    keys.into_iter().map(LinesQuery::path).collect()
 }
 
 fn check_query(query: &Query) -> Result<(), Failure> {
@@ -146,7 +152,15 @@ impl Translator {
         }
     }
 
-    async fn run(mut self) {
+    /// Sends the logs of a few replicas at a time. Lines are in order only within a batch.
+    async fn copy_in_batches(&mut self) {
+        for batch in replicas_of(&self.tasks).chunks(BATCH_REPLICAS) {
+            let query = LinesQuery { of: batch.join(","), ..self.query() };
+            self.copy(query, &mut LogCursor::default()).await;
+        }
+    }
+
+    async fn copy_merged(&mut self) {
         let key = self.tasks.service.object.key();
         let statuses = STATUSES.of_service(&key.group, &key.name).range();
         let mut changes =
@@ -166,7 +180,9 @@ impl Translator {
                 break;
             }
         }
+    }
 
+    async fn report_problems(self) {
         if !self.problems.is_empty() && !self.request.output.is_terminal {
             let problems = Vec::from_iter(self.problems).join("; ");
             let message = format!("incomplete log stream: {problems}\n");

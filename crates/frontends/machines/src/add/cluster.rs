@@ -16,7 +16,7 @@ use smr_ctl::upgrade::{Program, find_programs};
 use smr_model::{Health, NodeRole};
 use smr_pki::Context;
 use smr_wire::{
-    Code, NodePatch, NodeView, ReachRequest, ReachResponse, TokenCreate, TokenCreated, TokenState,
+    NodePatch, NodeView, ReachRequest, ReachResponse, TokenCreate, TokenCreated, TokenState,
 };
 
 use crate::ssh::Connection;
@@ -165,8 +165,7 @@ impl Cluster {
         Some(LeaderAddress::new(&requirements, self.context.api_url()))
     }
 
-    /// Asks two ready members, preferably including the leader, to probe the host. Skips a member
-    /// whose version does not support probes.
+    /// Asks two ready members, preferably including the leader, to probe the host.
     pub(super) fn probe(
         &self,
         connection: &Connection,
@@ -186,17 +185,7 @@ impl Cluster {
                 nonce: nonce.to_owned(),
                 node: Some(name.clone()),
             };
-            match block_on(async { Ok(self.client()?.reach(&request).await?) }) {
-                Ok(response) => responses.push(response),
-                Err(Error::Client(err))
-                    if matches!(err.code(), Some(Code::NotFound | Code::MethodNotAllowed)) =>
-                {
-                    connection.note(&format!(
-                        "note: the ports were not checked from `{name}`: a member runs an older smr"
-                    ));
-                }
-                Err(err) => return Err(err),
-            }
+            responses.push(block_on(async { Ok(self.client()?.reach(&request).await?) })?);
         }
         Ok(responses)
     }
@@ -246,20 +235,8 @@ impl Cluster {
         if patch.labels.is_empty() && node.is_some_and(|node| node.machine == patch.machine) {
             return Ok(false);
         }
-        match block_on(async { Ok(self.client()?.patch_node(&machine.name, &patch).await?) }) {
-            Ok(_) => Ok(true),
-            // A member that runs an older version rejects the unknown `machine` field.
-            Err(Error::Client(err))
-                if matches!(err.code(), Some(Code::BadRequest | Code::Invalid)) =>
-            {
-                connection.note(&format!(
-                    "note: only this client knows the SSH destination; after `smrctl upgrade`, run the same command \
-                     again to store it in the cluster ({err})"
-                ));
-                Ok(false)
-            }
-            Err(err) => Err(err),
-        }
+        block_on(async { Ok(self.client()?.patch_node(&machine.name, &patch).await?) })?;
+        Ok(true)
     }
 
     pub(super) fn wait_until_ready(&self, name: &str) -> Result<Vec<NodeView>, Error> {

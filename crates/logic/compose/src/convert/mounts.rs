@@ -489,7 +489,7 @@ impl<'p> Converter<'p> {
                 }
                 let scope = volume.map_or(VolumeScope::Local, volume_scope);
                 if scope == VolumeScope::Shared {
-                    // The rule implies it, but older nodes need the mark.
+                    // The rule implies it, but stored definitions have the mark, and must not change.
                     map = map.with("movable", true);
                 } else if scope == VolumeScope::Local {
                     if external.is_some() {

@@ -19,15 +19,13 @@ struct Cluster {
 impl Cluster {
     fn new() -> Self {
         let config = NetworkConfig::new("10.10.0.0/16".parse().unwrap(), 24, "wireguard");
-        let mut cluster = Self {
+        Self {
             stored: BTreeMap::new(),
             services: Services::default(),
             revision: 0,
             config: Some(config),
             now: "2026-01-01T00:00:00Z".parse().unwrap(),
-        };
-        cluster.node(1, Feature::ServiceAddresses.level());
-        cluster
+        }
     }
 
     fn put(&mut self, key: &str, value: &serde_json::Value) {
@@ -60,10 +58,6 @@ impl Cluster {
             events.push(Event { kind, kv, prev: None });
         }
         self.services.apply(self.revision, &events);
-    }
-
-    fn node(&mut self, id: u64, definitions: u32) {
-        self.put(&NODES.path(id), &json!({"definitions": definitions}));
     }
 
     fn object(&mut self, name: &str, spec: &serde_json::Value) {
@@ -162,15 +156,12 @@ fn each_network_with_containers_gets_an_address() {
 }
 
 #[test]
-fn addresses_need_support_on_all_members_and_are_released_with_the_object() {
+fn addresses_are_released_with_the_object() {
     let mut cluster = Cluster::new();
-    cluster.node(2, Feature::ServiceAddresses.level() - 1);
     cluster.object("a", &json!({"endpoint": "vip"}));
-    assert_eq!((cluster.settle(), cluster.addresses("a")), (0, None));
-    cluster.node(2, Feature::ServiceAddresses.level());
     cluster.settle();
     let first = cluster.on_bridge("a").unwrap();
-    // A member of an older version removes only the object, not its record.
+    // An older version has removed only the object, not its record.
     cluster.remove("a");
     cluster.settle();
     assert_eq!(cluster.addresses("a"), None);
@@ -184,7 +175,7 @@ fn addresses_need_support_on_all_members_and_are_released_with_the_object() {
     cluster.services.has_changed = true;
     cluster.settle();
     let left: Vec<&String> = cluster.stored.keys().collect();
-    assert_eq!(left, [&NODES.path(1), &NODES.path(2)], "nothing is left, the subnet neither");
+    assert!(left.is_empty(), "nothing is left, the subnet neither: {left:?}");
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl Plan<'_> {
             };
             return match checked {
                 Ok(checked) => self.start_move(&checked, MoveTask::MAX_STOP, drain).map(drop),
-                Err(refusal @ (PlanError::Refused { .. } | PlanError::OlderMember(_))) => {
+                Err(refusal @ PlanError::Refused { .. }) => {
                     self.record_refusal(&members[0], node, drain, &refusal)
                 }
                 Err(error) => Err(error),

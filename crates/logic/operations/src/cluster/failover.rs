@@ -23,11 +23,7 @@ impl Plan<'_> {
     pub fn fail_over(&mut self, replica: &ReplicaKey) -> Result<StoredCopy> {
         let (placed, mut standby) = self.usable_standby(replica)?;
         let by = self.actor.to_owned();
-        if !self.tracks_data()? {
-            // An older node verifies its copy only after the switch.
-            self.set_state(&standby, CopyState::Promoted)?;
-            self.switch_to_standby(&placed, &standby, &by)?;
-        } else if !standby.copy.is_taking_over() {
+        if !standby.copy.is_taking_over() {
             self.guard_value(&standby.row_key(), &standby.copy)?;
             // The leader, whose clock may be ahead, has recorded when the node went down.
             let since = self.down_since(placed.node)?.map_or(self.now, |time| time.max(self.now));

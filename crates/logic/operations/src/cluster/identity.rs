@@ -28,8 +28,7 @@ impl StoredCopy {
 }
 
 impl Plan<'_> {
-    /// Keeps a record of the data in each volume that a replica writes to. Nodes only update those
-    /// records, so they make none while an older member would ignore them.
+    /// Keeps a record of the data in each volume that a replica writes to. Nodes only update those records.
     pub(super) fn track_volumes(&mut self, replica: &ReplicaKey) -> Result {
         let row = LOCATIONS.key(replica);
         let before = self.guard(&row)?.unwrap_or_default();
@@ -68,7 +67,7 @@ impl Plan<'_> {
                 volume.kind == VolumeOrigin::Bind || scope == Some(VolumeScope::Delegated);
             data.has_copy = copies.iter().any(|stored| stored.is_of(replica, source, &data));
             data.has_backup |= last_backup > Some(volume.since);
-            if stored.as_ref() != Some(&data) && self.tracks_data()? {
+            if stored.as_ref() != Some(&data) {
                 changed.insert((volume.node, source.clone()), data);
             }
         }
@@ -103,8 +102,7 @@ impl Plan<'_> {
                 self.record_ids(&mut copy, placed.node)?;
             }
             let new_row = COPIES.key((placed.first(), node));
-            if placed.first() != first && self.tracks_data()? && self.guard_raw(&new_row)?.is_none()
-            {
+            if placed.first() != first && self.guard_raw(&new_row)?.is_none() {
                 copy.renamed_from.get_or_insert_with(|| first.clone());
                 self.delete(&row);
                 self.put(&new_row, &copy);

@@ -3,13 +3,13 @@
 use jiff::Timestamp;
 use smr_keyspace::{COPIES, HEALTH};
 use smr_model::{
-    CopyState, DataTask, Feature, GoDuration, JobKey, JobProgress, JobRun, JobRunState, Mask,
-    MoveTask, ReplicaKey, Task,
+    CopyState, DataTask, GoDuration, JobKey, JobProgress, JobRun, JobRunState, Mask, MoveTask,
+    ReplicaKey, Task,
     spec::{ContainersSpec, Reschedule},
 };
 
 use crate::{
-    plan::{Plan, PlanError, Result, refused, unless_refused},
+    plan::{Plan, Result, refused, unless_refused},
     rows::{PlacedSet, StoredCopy, StoredRun, may_still_switch},
     set::Extras,
 };
@@ -49,9 +49,6 @@ enum Verdict {
 impl Plan<'_> {
     /// Checks that a replica's data can move to a node, or else finds the best one.
     pub fn check_move(&self, replica: &ReplicaKey, to: Option<u64>) -> Result<CheckedMove> {
-        if let Some(member) = self.records.member_without(Feature::VolumeCopies)? {
-            return Err(PlanError::OlderMember(member));
-        }
         let name = replica.generated_name();
         let Some(placed) = self.set_for_move(replica)? else {
             let hint =

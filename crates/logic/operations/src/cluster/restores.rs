@@ -1,9 +1,9 @@
 //! Starts a restore or a listing of snapshots.
 
-use smr_keyspace::{ASSIGNMENTS, COPIES, LOCATIONS, NODES};
+use smr_keyspace::{ASSIGNMENTS, COPIES, LOCATIONS};
 use smr_model::{
-    CopyState, DataTask, Feature, JobKey, JobProgress, JobRun, LocatedVolume, NodeFeatures,
-    ReplicaKey, RestoreMode, Spec, Task, VolumeCopy, VolumeOrigin, VolumeScope,
+    CopyState, DataTask, JobKey, JobProgress, JobRun, LocatedVolume, ReplicaKey, RestoreMode, Spec,
+    Task, VolumeCopy, VolumeOrigin, VolumeScope,
 };
 
 use super::switch::Relocation;
@@ -48,11 +48,6 @@ impl Plan<'_> {
         let replaces_data = is_restore && into.is_empty();
         let volumes = self.guard(&LOCATIONS.key(replica))?.unwrap_or_default().volumes;
         let node = self.node_for_snapshots(replica, &volumes, node, replaces_data)?;
-        let features = self.read(&NODES.view::<NodeFeatures>().key(node))?;
-        if mode == RestoreMode::Fresh && features.is_some_and(|it| !it.has(Feature::Recovery)) {
-            let message = format!("{} runs a version without `--fresh`", self.node_name(node));
-            return refused(message, "upgrade it first");
-        }
         let mut task =
             DataTask { node, from, snapshot, into, skips_save, mode, ..DataTask::default() };
         let runs = self.job_runs(&data_job_key(replica, task.job()))?;
@@ -268,7 +263,7 @@ impl Plan<'_> {
         let is_free =
             self.read(&COPIES.key((placed.first(), node)))?.is_none_or(|it| !it.state.is_updated())
                 && unless_refused(self.check_overwrites(placed, node, &self.copies()?))?.is_some();
-        Ok(is_free && self.has_plain_mounts(placed)? && self.tracks_data()?)
+        Ok(is_free && self.has_plain_mounts(placed)?)
     }
 
     /// Returns whether the records of a set are all that a restore needs. Only the node that has rendered
@@ -299,7 +294,7 @@ impl Plan<'_> {
         if !self.is_intact(placed)? {
             self.preserve_standby(placed, node)?;
         }
-        if placed.node != node && self.records.member_without(Feature::VolumeCopies)?.is_none() {
+        if placed.node != node {
             self.leave_diverged_copy(placed)?;
         }
         Ok(())

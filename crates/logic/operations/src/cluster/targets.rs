@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use smr_keyspace::{COPIES, NODES};
-use smr_model::{CopyState, DataSet, Feature, ReplicaKey, VolumeCopy};
+use smr_model::{CopyState, DataSet, ReplicaKey, VolumeCopy};
 use smr_reconcile::pinning_volumes;
 use smr_scheduler::{Cluster, Scheduler};
 
@@ -157,13 +157,7 @@ impl Plan<'_> {
             Some(before) if before.state.is_updated() && before.set.volumes == set.volumes => {
                 before.with_set(set)
             }
-            // An older receiver could apply a journal to other volumes than it was made for.
-            Some(before)
-                if before.state == CopyState::Standby
-                    && self.records.member_without(Feature::Recovery)?.is_none() =>
-            {
-                before.with_set(set)
-            }
+            Some(before) if before.state == CopyState::Standby => before.with_set(set),
             before => VolumeCopy::begun(state, set, before, self.now),
         };
         self.record_ids(&mut copy, placed.node)?;

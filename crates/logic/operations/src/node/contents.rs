@@ -148,7 +148,7 @@ impl Plan<'_> {
             let is_affected = stored.node == node
                 && stored.copy.set.has_source(name)
                 && stored.copy.state != CopyState::Discarded;
-            if is_affected && !stored.copy.deleted.contains(name) && self.tracks_data()? {
+            if is_affected && !stored.copy.deleted.contains(name) {
                 self.guard_value(&stored.row_key(), &stored.copy)?;
                 stored.copy.deleted.insert(name.to_owned());
                 self.put(&stored.row_key(), &stored.copy);

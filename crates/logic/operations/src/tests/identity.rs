@@ -222,13 +222,17 @@ fn a_deleted_copy_loses_its_record() {
 #[test]
 fn an_upgrade_adopts_a_standby_as_it_is() {
     let mut keyspace = Keyspace::new(1, "standby: {}");
-    keyspace.has_older_member = true;
     keyspace.lead();
     keyspace.complete_run();
-    assert_eq!(keyspace.range(VOLUME_DATA.query()).unwrap(), []);
 
-    let before = keyspace.plan(|plan| plan.copies().unwrap()).remove(0).copy;
-    keyspace.has_older_member = false;
+    // Earlier versions recorded no identities.
+    let stored = keyspace.plan(|plan| plan.copies().unwrap()).remove(0);
+    let before = smr_model::VolumeCopy { ids: [].into(), ..stored.copy.clone() };
+    keyspace.put(&stored.row_key(), &serde_json::to_value(&before).unwrap());
+    for row in keyspace.range(VOLUME_DATA.query()).unwrap() {
+        keyspace.delete(&smr_keyspace::RowKey::listed(&row));
+    }
+
     keyspace.lead();
     let data = keyspace.plan(|plan| plan.volume_data(1, DATA).unwrap().unwrap());
     let adopted = smr_model::VolumeCopy { ids: [(DATA.to_owned(), data.id)].into(), ..before };

@@ -211,7 +211,6 @@ fn restore(
         view: backup.state.clone(),
         second: last.second + 10,
         is_second_node: disaster.manager == 2,
-        has_older_member: false,
     };
 
     keyspace.commit(Txn::new().then(HEALTH.key(disaster.manager).delete()));

@@ -9,7 +9,7 @@ fn at(seconds: i64) -> Timestamp {
 }
 
 fn nodes(count: u64) -> Vec<VolumeNode> {
-    let node = |id| VolumeNode { id, name: format!("n{id}"), is_up: true, lists_volumes: true };
+    let node = |id| VolumeNode { id, name: format!("n{id}"), is_up: true };
     (1..=count).map(node).collect()
 }
 
@@ -126,12 +126,8 @@ fn a_down_node_uses_its_last_list_and_one_without_a_list_is_waited_for() {
     directory.set_list(2, list(3, &[("data", None)]));
     let mut nodes = nodes(3);
     nodes[1].is_up = false;
-    nodes[2].lists_volumes = false;
     let data = definition(DATA);
     let search = ask(&directory, &data, 1, None, &nodes, 0).search;
-    let found = ask(&directory, &data, 1, search.as_ref(), &nodes, 1);
-    assert_eq!(found.data_on, Some(2), "an older version is not waited for");
-    nodes[2].lists_volumes = true;
     let waits = ask(&directory, &data, 1, search.as_ref(), &nodes, 1);
     assert_eq!(
         (said(&waits).as_str(), waits.wake_at),

@@ -109,7 +109,7 @@ pub(super) fn verdict(
 /// includes the reboot that follows it.
 fn kept_reason(node: &Node, container: KeptContainer) -> Option<(ReasonCode, &'static str)> {
     let is_drained = node.availability == Availability::Drain;
-    if is_drained && node.stops_all && node.stops_kept_containers {
+    if is_drained && node.stops_all {
         let why = "is drained; the container starts again when the node is uncordoned";
         Some((ReasonCode::StoppedByDrain, why))
     } else if node.health == Health::Down && container == KeptContainer::Stopped {

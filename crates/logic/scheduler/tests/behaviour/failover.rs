@@ -24,13 +24,11 @@ fn a_kept_container_stays_through_a_drain_and_moves_when_its_node_is_lost() {
         decision.reason().map(|reason| reason.code.clone())
     };
     let drained = Node { availability: Availability::Drain, ..node(1) };
-    let older = Node { stops_all: true, ..drained.clone() };
-    let stopped = Node { stops_kept_containers: true, ..older.clone() };
+    let stopped = Node { stops_all: true, ..drained.clone() };
     for (first, container, expected) in [
         (&drained, Some(Created), Some(ReasonCode::NodeDrained)),
         (&drained, None, None),
         (&stopped, Some(Created), Some(ReasonCode::StoppedByDrain)),
-        (&older, Some(Created), Some(ReasonCode::NodeStopped)),
         (&down(stopped.clone()), Some(Stopped), Some(ReasonCode::StoppedByDrain)),
         (&down(drained.clone()), Some(Created), Some(ReasonCode::NodeUnavailable)),
         // Uncordoned before it has booted.

@@ -27,7 +27,7 @@ fn is_reverted(definition: &Definition, rollout: &Rollout) -> bool {
     }
 }
 
-/// Returns the generation whose spec clients see. While a member is older, the failed definition
+/// Returns the generation whose spec clients see. Until the leader has stored a rollback, the failed definition
 /// stays stored after an automatic rollback, although the replicas run an earlier generation.
 pub fn running_generation(stored: &Definition, generation: u64, rollout: Option<&Rollout>) -> u64 {
     rollout

@@ -153,12 +153,6 @@ impl Schedule {
         Ok(Calendar(times(Box::new(cron), zone)))
     }
 
-    /// Returns whether older versions cannot parse an expression: `@midnight`, or a step such as `0/15`.
-    pub(crate) fn is_extended_syntax(cron: &str) -> bool {
-        let mut steps = cron.split([' ', '\t', ',']).filter_map(|part| part.split_once('/'));
-        cron == MIDNIGHT || steps.any(|(range, _)| !range.contains(['*', '-', '?']))
-    }
-
     /// Returns the number of finished runs to keep.
     pub fn history_length(&self) -> usize {
         self.history.unwrap_or(10) as usize

@@ -2,96 +2,96 @@
 
 use super::option_table::{ContainerOption, OptionChange, OptionField, OptionName, options, types};
 
-// `ContainerOption` explains the columns. A new row goes last, with a new `Feature`: the order is
-// stored, and an older node would ignore the option.
+// `ContainerOption` explains the columns. A new row goes last, because the order is stored. List it in
+// `feature.rs`: a node of the previous release would ignore the option.
 options! {
     /// Host name inside the container; the replica's name when empty. Templates are rendered.
     hostname: Text { docker: ByHand, compose: ByHand,
-        swarm: ByHand, change: Recreate, since: NewFields }
+        swarm: ByHand, change: Recreate }
     /// Domain name of the container.
     domainname: Text { docker: At("Domainname"), compose: At("domainname"),
-        swarm: Absent, change: Recreate, since: NewFields }
+        swarm: Absent, change: Recreate }
     /// Linux capabilities to drop, for example `ALL`.
     cap_drop: List { docker: At("HostConfig.CapDrop"), compose: At("cap_drop"),
-        swarm: At("ContainerSpec.CapabilityDrop"), change: Recreate, since: NewFields }
+        swarm: At("ContainerSpec.CapabilityDrop"), change: Recreate }
     /// Security options of the engine, for example `no-new-privileges`.
     security_opt: List { docker: At("HostConfig.SecurityOpt"), compose: At("security_opt"),
-        swarm: ByHand, change: Recreate, since: NewFields }
+        swarm: ByHand, change: Recreate }
     /// Size of `/dev/shm`; 64 MiB when absent.
     shm_size: Size { docker: At("HostConfig.ShmSize"), compose: At("shm_size"),
-        swarm: Absent, change: Recreate, since: NewFields }
+        swarm: Absent, change: Recreate }
     /// Allocates a pseudo-terminal.
     tty: Flag { docker: At("Tty"), compose: At("tty"),
-        swarm: At("ContainerSpec.TTY"), change: Recreate, since: NewFields }
+        swarm: At("ContainerSpec.TTY"), change: Recreate }
     /// Keeps the standard input of the process open.
     stdin_open: Flag { docker: At("OpenStdin"), compose: At("stdin_open"),
-        swarm: At("ContainerSpec.OpenStdin"), change: Recreate, since: NewFields }
+        swarm: At("ContainerSpec.OpenStdin"), change: Recreate }
     /// PID namespace: `host` or `container:NAME`; private when empty.
     pid_mode: Text { docker: At("HostConfig.PidMode"), compose: ByHand,
-        swarm: Absent, change: Recreate, since: NewFields }
+        swarm: Absent, change: Recreate }
     /// IPC namespace: `private`, `shareable`, `host`, `none` or `container:NAME`.
     ipc_mode: Text { docker: At("HostConfig.IpcMode"), compose: ByHand,
-        swarm: Absent, change: Recreate, since: NewFields }
+        swarm: Absent, change: Recreate }
     /// UTS namespace: `host` shares the host's name.
     uts_mode: Text { docker: At("HostConfig.UTSMode"), compose: ByHand,
-        swarm: Absent, change: Recreate, since: NewFields }
+        swarm: Absent, change: Recreate }
     /// User namespace: `host` opts out of the engine's user remapping.
     userns_mode: Text { docker: At("HostConfig.UsernsMode"), compose: ByHand,
-        swarm: Absent, change: Recreate, since: NewFields }
+        swarm: Absent, change: Recreate }
     /// Parent cgroup of the container.
     cgroup_parent: Text { docker: At("HostConfig.CgroupParent"), compose: At("cgroup_parent"),
-        swarm: Absent, change: Recreate, since: NewFields }
+        swarm: Absent, change: Recreate }
     /// Cgroup namespace: `private` or `host`.
     cgroupns_mode: Text { docker: ByHand, compose: ByHand,
-        swarm: Absent, change: Recreate, since: NewFields }
+        swarm: Absent, change: Recreate }
     /// Options of the container's resolver, for example `ndots:1`.
     dns_options: List { docker: At("HostConfig.DnsOptions"), compose: At("dns_opt"),
-        swarm: At("ContainerSpec.DNSConfig.Options"), change: Recreate, since: NewFields }
+        swarm: At("ContainerSpec.DNSConfig.Options"), change: Recreate }
     /// Maximum number of processes.
     pids_limit: Limit { docker: At("HostConfig.PidsLimit"), compose: ByHand,
-        swarm: At("Resources.Limits.Pids"), change: InPlace, since: NewFields }
+        swarm: At("Resources.Limits.Pids"), change: InPlace }
     /// OOM score adjustment, `-1000` to `1000`. The kernel kills processes with higher scores
     /// first.
     oom_score_adj: Integer { docker: At("HostConfig.OomScoreAdj"), compose: At("oom_score_adj"),
-        swarm: At("ContainerSpec.OomScoreAdj"), change: Recreate, since: NewFields }
+        swarm: At("ContainerSpec.OomScoreAdj"), change: Recreate }
     /// Limit for memory plus swap.
     memory_swap: Size { docker: ByHand, compose: ByHand,
-        swarm: ByHand, change: InPlace, since: NewFields }
+        swarm: ByHand, change: InPlace }
     /// Relative CPU weight under contention; 1024 when absent.
     cpu_shares: Count { docker: At("HostConfig.CpuShares"), compose: At("cpu_shares"),
-        swarm: Absent, change: InPlace, since: NewFields }
+        swarm: Absent, change: InPlace }
     /// CPUs that the container may use, for example `0-2,4`.
     cpuset: Text { docker: At("HostConfig.CpusetCpus"), compose: At("cpuset"),
-        swarm: Absent, change: InPlace, since: NewFields }
+        swarm: Absent, change: InPlace }
     /// Container runtime, for example `runsc`.
     runtime: Text { docker: At("HostConfig.Runtime"), compose: At("runtime"),
-        swarm: Absent, change: Recreate, since: NewFields }
+        swarm: Absent, change: Recreate }
     /// GPUs: `all`, a count, or comma-separated ids.
     gpus: Text { docker: ByHand, compose: ByHand,
-        swarm: ByHand, change: Recreate, since: NewFields }
+        swarm: ByHand, change: Recreate }
     /// Device cgroup rules, for example `c 189:* rmw`.
     device_cgroup_rules: List { docker: At("HostConfig.DeviceCgroupRules"),
         compose: At("device_cgroup_rules"),
-        swarm: Absent, change: Recreate, since: NewFields }
+        swarm: Absent, change: Recreate }
     /// With `stdinOpen`: closes standard input when the first attached client disconnects.
     stdin_once: Flag { docker: ByHand, compose: Absent,
-        swarm: Absent, change: Recreate, since: DockerApi }
+        swarm: Absent, change: Recreate }
     /// Publishes every port that the image exposes on a free host port.
     publish_all: Flag { docker: At("HostConfig.PublishAllPorts"), compose: Absent,
-        swarm: Absent, change: Recreate, since: DockerApi }
+        swarm: Absent, change: Recreate }
     /// Paths in the container that get a volume of their own, like a `VOLUME` of the image.
     anonymous_volumes: List { docker: ByHand, compose: Absent,
-        swarm: ByHand, change: Recreate, since: DockerApi }
+        swarm: ByHand, change: Recreate }
     /// Additional DNS names for containers on the same node, each `CONTAINER:ALIAS`.
     links: List { docker: ByHand, compose: Absent,
-        swarm: Absent, change: Recreate, since: DockerApi }
+        swarm: Absent, change: Recreate }
     /// Rarely used keys of Docker's `HostConfig`, passed unchanged, for example `BlkioWeight: 300`.
     host_config: Map { docker: ByHand, compose: Absent,
-        swarm: ByHand, change: Recreate, since: DockerApi }
+        swarm: ByHand, change: Recreate }
     /// By network, the container's `MacAddress`, `LinkLocalIPs`, `Links` and `DriverOpts` there.
     /// On a network that does not span nodes, also its `IPv4Address` and `IPv6Address`.
     network_options: Map { docker: ByHand, compose: Absent,
-        swarm: Absent, change: InPlace, since: NetworkOptions }
+        swarm: Absent, change: InPlace }
 }
 
 /// The keys that `hostConfig` may have, each with an example of its value. None of them concerns

@@ -3,13 +3,13 @@
 use serde_json::Value;
 
 use super::engine_options::EngineOptions;
-use crate::{Feature, quantity::Bytes};
+use crate::quantity::Bytes;
 
 /// Declares `EngineOptions` and `CONTAINER_OPTIONS` from one row per option.
 macro_rules! options {
     ($($(#[$doc:meta])* $field:ident: $kind:ident {
         docker: $docker:expr, compose: $compose:expr, swarm: $swarm:expr,
-        change: $change:ident, since: $since:ident
+        change: $change:ident
     })*) => {
         /// Container options passed to the engine unchanged, shared by definitions and rendered specs.
         /// Unset options are not serialized, so containers created before an option existed keep their
@@ -32,7 +32,6 @@ macro_rules! options {
                 compose: $compose,
                 swarm: $swarm,
                 change: OptionChange::$change,
-                since: crate::Feature::$since,
             }),*]
         };
     };
@@ -70,8 +69,6 @@ pub struct ContainerOption {
     pub swarm: OptionName,
     /// What a change does to a kept container.
     pub change: OptionChange,
-    /// What a node needs in order not to ignore it.
-    pub since: Feature,
 }
 
 type Get<T> = fn(&EngineOptions) -> &T;

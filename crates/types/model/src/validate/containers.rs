@@ -90,7 +90,9 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
             );
         }
     }
-    for field in init.ingress_fields() {
+    let ingress = init.ports.iter().enumerate().filter(|(_, port)| port.is_ingress());
+    let routes = (!init.routes.is_empty()).then(|| "routes".to_owned());
+    for field in ingress.map(|(index, _)| format!("ports[{index}].mode")).chain(routes) {
         let message = "an init container receives no connections";
         problems.error(format!("initContainer.{field}"), message, "move it to `spec`");
     }

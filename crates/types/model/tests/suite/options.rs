@@ -1,25 +1,13 @@
 //! The table of container options.
 
-use smr_model::{
-    Feature, SourceName, Spec, parse,
-    spec::{CONTAINER_OPTIONS, EngineOptions, OptionChange, OptionField, OptionName},
-};
+use smr_model::spec::{CONTAINER_OPTIONS, EngineOptions, OptionChange, OptionField, OptionName};
 
 #[test]
-fn every_option_is_stored_under_its_name_and_guarded_by_its_feature() {
+fn every_option_is_stored_under_its_name() {
     assert_eq!(serde_json::to_string(&EngineOptions::default()).unwrap(), "{}");
-    let text = "kind: containers\nmeta: {group: a, name: b}\nspec: {image: x}";
-    let mut definition = parse(text, &SourceName::new("f")).documents.remove(0).definition;
     for option in CONTAINER_OPTIONS {
         let stored = serde_json::to_value(option.example()).unwrap();
         assert_eq!(stored.as_object().unwrap().keys().collect::<Vec<_>>(), [&option.name()]);
-        let Spec::Containers(spec, _) = &mut definition.spec else { unreachable!() };
-        spec.engine = option.example();
-        for &feature in Feature::ALL {
-            let is_needed = [Feature::NewFields, option.since].contains(&feature);
-            let expected = Vec::from_iter(is_needed.then(|| format!("spec.{}", option.name())));
-            assert_eq!(definition.fields_requiring(feature), expected, "{feature:?}");
-        }
     }
 }
 

@@ -81,15 +81,6 @@ fn commands_that_may_not_do_their_work_are_refused_or_get_a_warning() {
     }
 }
 
-#[test]
-fn what_an_older_node_would_misread_requires_the_feature() {
-    let parsed = parse_fields(
-        "jobs: [{name: a, cron: '*/5 1-9/2 * * *', command: x, entrypoint: []}, {name: b, cron: '0/15 * * * *', command: x}]",
-    );
-    let fields = parsed.documents[0].definition.fields_requiring(smr_model::Feature::JobOptions);
-    assert_eq!(fields, ["spec.jobs[0].entrypoint", "spec.jobs[1].cron"]);
-}
-
 fn stored_spec(volumes: &[&str], backup: serde_json::Value) -> smr_model::spec::ContainersSpec {
     let volume =
         |path: &&str| serde_json::json!({"type": "volume", "name": &path[1..], "mountPoint": path});
