@@ -123,7 +123,7 @@ fn join_endpoints(config: &Config) -> anyhow::Result<Vec<Context>> {
             )
         })?;
         let unusable = || format!("the join token in `{}` cannot be used", path.display());
-        let text = smr_model::decode_text(text.to_vec()).with_context(unusable)?;
+        let text = smr_model::decode_text(&text).with_context(unusable)?;
         let token = JoinToken::parse(&text, Timestamp::now()).with_context(unusable)?;
         let apis = if cluster.join.is_empty() { token.apis() } else { &cluster.join };
         let bundle = token.credentials().bundle();

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use http::header;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::RequestBuilder;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -155,14 +156,10 @@ fn path(route: &Route, names: &[&str]) -> String {
 /// Percent-encodes everything that is not unreserved (RFC 3986), so that a name can never change
 /// the path.
 fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~') {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
+    const RESERVED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+
+    let out = utf8_percent_encode(text, RESERVED).to_string();
     // A lone dot segment would be resolved away by URL parsers, escaped or not.
     match out.as_str() {
         "." => "%252E".to_owned(),

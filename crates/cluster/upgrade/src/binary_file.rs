@@ -49,22 +49,13 @@ pub(crate) fn replacement_blocker(binary: &Path) -> Option<String> {
     ))
 }
 
-/// Encodes bytes as hex.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
 /// Returns the SHA-256 of a file.
 pub(crate) fn sha256_of(path: &Path) -> io::Result<String> {
     let mut file = File::open(path)?;
     let (mut digest, mut buffer) = (Context::new(&SHA256), vec![0; 1 << 16]);
     loop {
         match file.read(&mut buffer)? {
-            0 => return Ok(hex(digest.finish().as_ref())),
+            0 => return Ok(hex::encode(digest.finish())),
             length => digest.update(&buffer[..length]),
         }
     }

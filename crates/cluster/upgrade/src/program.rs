@@ -226,7 +226,7 @@ commit: smr_wire::program_commit().map(str::to_owned),
         file.sync_all().await.map_err(failed)?;
         // Close the file: it cannot be executed while open for writing.
         drop(file.into_std().await);
-        if !binary_file::hex(digest.finish().as_ref()).eq_ignore_ascii_case(&query.sha256) {
+        if !hex::encode(digest.finish()).eq_ignore_ascii_case(&query.sha256) {
             let message = format!("SHA-256 mismatch in the uploaded file ({length} bytes)");
             return Err(refused(Code::BadRequest, message).hint("send the file again"));
         }

@@ -1,13 +1,12 @@
-//! Private files: mode 0600 in directories of mode 0700, replaced atomically and durably.
+//! Files that are replaced atomically and durably. Private ones have mode 0600, in directories of mode 0700.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
-    io::{self, Read as _, Write as _},
+    io::{self, Read},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
-use ring::rand::{SecureRandom as _, SystemRandom};
 use zeroize::Zeroizing;
 
 use crate::PkiError;
@@ -78,25 +77,47 @@ pub fn read_private(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, PkiError>
     Ok(Some(bytes))
 }
 
+/// Replaces a file atomically and durably. Without a `mode` it gets that of any new file, which is
+/// all that some file systems allow.
+pub fn replace_file(path: &Path, contents: impl Read, mode: Option<u32>) -> io::Result<()> {
+    persist(path, contents, mode, Existing::Replace)
+}
+
 fn write(path: &Path, bytes: &[u8], mode: u32, existing: Existing) -> Result<(), PkiError> {
-    let failed = |source| PkiError::Write { path: path.to_owned(), source };
-    let dir = match path.parent() {
-        Some(dir) if !dir.as_os_str().is_empty() => dir,
-        _ => Path::new("."),
+    create_dir(parent(path))?;
+    persist(path, bytes, Some(mode), existing)
+        .map_err(|source| PkiError::Write { path: path.to_owned(), source })
+}
+
+fn persist(
+    path: &Path,
+    mut contents: impl Read,
+    mode: Option<u32>,
+    existing: Existing,
+) -> io::Result<()> {
+    let dir = parent(path);
+    // The library's own way to open it would put the random name into error messages.
+    let create = |temporary: &Path| {
+        OpenOptions::new().write(true).create_new(true).mode(mode.unwrap_or(0o666)).open(temporary)
     };
-    create_dir(dir)?;
-    let temporary = temporary_beside(path)?;
-    let result = write_new(&temporary, bytes, mode).and_then(|()| match existing {
-        Existing::Replace => fs::rename(&temporary, path),
-        // Unlike a rename, a hard link never replaces an existing file.
-        Existing::Keep => fs::hard_link(&temporary, path),
-    });
-    if result.is_err() || existing == Existing::Keep {
-        // Best effort: a leftover temporary file is harmless and never read.
-        let _ = fs::remove_file(&temporary);
+    let mut temporary = tempfile::Builder::new().suffix(".tmp").make_in(dir, create)?;
+
+    let file = temporary.as_file_mut();
+    if let Some(mode) = mode {
+        file.set_permissions(Permissions::from_mode(mode))?; // regardless of the umask
     }
-    result.map_err(failed)?;
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)
+    io::copy(&mut contents, file)?;
+    file.sync_all()?;
+
+    match existing {
+        Existing::Replace => temporary.persist(path)?,
+        Existing::Keep => temporary.persist_noclobber(path)?,
+    };
+    File::open(dir)?.sync_all()
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn create_dir(dir: &Path) -> Result<(), PkiError> {
@@ -105,23 +126,6 @@ fn create_dir(dir: &Path) -> Result<(), PkiError> {
         .mode(0o700)
         .create(dir)
         .map_err(|source| PkiError::Write { path: dir.to_owned(), source })
-}
-
-fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-    file.set_permissions(Permissions::from_mode(mode))?; // regardless of the umask
-    file.write_all(bytes)?;
-    file.sync_all()
-}
-
-fn temporary_beside(path: &Path) -> Result<PathBuf, PkiError> {
-    let mut random = [0u8; 8];
-    SystemRandom::new().fill(&mut random).map_err(|err| PkiError::Crypto {
-        action: "get random bytes",
-        source: err.to_string().into(),
-    })?;
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    Ok(path.with_file_name(format!(".{name}.{}.tmp", hex::encode(random))))
 }
 
 pub(crate) fn quoted(path: &Path) -> String {

@@ -18,3 +18,4 @@ pub mod output;
 pub mod prepare;
 pub mod prompt;
 pub mod settings;
+pub mod temp_dir;

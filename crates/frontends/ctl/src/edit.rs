@@ -3,12 +3,12 @@
 use std::{
     fs::{self, OpenOptions},
     io::Write as _,
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use smr_cli_runtime::{error::Error, settings::Settings};
+use smr_cli_runtime::{error::Error, settings::Settings, temp_dir::private_temp_dir};
 use smr_model::{ObjectKey, ObjectRef};
 use smr_pack::read_text;
 use smr_wire::ApplyQuery;
@@ -65,13 +65,12 @@ fn check_same_identity(key: &ObjectKey, text: &str) -> Result<(), Error> {
 
 /// Writes a file that only its owner can read, in a new private directory.
 fn write_temporary(name: &str, text: &str) -> Result<PathBuf, Error> {
-    let stamp = jiff::Timestamp::now().as_nanosecond();
-    let dir = std::env::temp_dir().join(format!("smr-edit-{}-{stamp}", std::process::id()));
+    // It outlives this command if the edit is rejected.
+    let dir = private_temp_dir("smr-edit-")?.keep();
     let failed = |path: &Path| {
         let path = path.to_owned();
         move |source| Error::Write { path, source }
     };
-    fs::DirBuilder::new().mode(0o700).create(&dir).map_err(failed(&dir))?;
     let path = dir.join(format!("{}.yaml", name.replace(['/', '\\'], "-")));
     OpenOptions::new()
         .write(true)

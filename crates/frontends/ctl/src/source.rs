@@ -6,14 +6,16 @@ mod options;
 use std::{
     fmt::Display,
     fs,
-    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 pub(crate) use body::Body;
 pub(crate) use options::ReadOptions;
-use smr_cli_runtime::error::Error;
+use smr_cli_runtime::{
+    error::Error,
+    temp_dir::{TempDir, private_temp_dir},
+};
 use smr_client::Download;
 use smr_pack::{LoadedSources, SourceText};
 use smr_template::Delimiters;
@@ -193,31 +195,31 @@ async fn from_url(url: &str, options: &ReadOptions) -> Result<Source, Error> {
 
 /// Reads an archive that holds a pack, a project or definitions. Messages call it `name`.
 fn from_archive(archive: &[u8], name: &str, options: &ReadOptions) -> Result<Source, Error> {
-    let dir = TempDir::new(options.now)?;
-    pack::unpack(archive, &dir.0)?;
+    let dir = private_temp_dir("smr-pack-")?;
+    pack::unpack(archive, dir.path())?;
     from_temp_dir(&dir, name, options)
 }
 
 /// Reads a pack from a registry, through a temporary directory.
 async fn from_registry(name: &str, options: &ReadOptions) -> Result<Source, Error> {
-    let dir = TempDir::new(options.now)?;
-    pack::download(&options.home, name, &options.registry, &dir.0).await?;
+    let dir = private_temp_dir("smr-pack-")?;
+    pack::download(&options.home, name, &options.registry, dir.path()).await?;
     from_temp_dir(&dir, name, options)
 }
 
 /// Reads sources unpacked into a temporary directory. Messages call it `name`.
 fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Source, Error> {
     // Most archives wrap their contents in one top-level directory.
-    let mut entries = fs::read_dir(&dir.0).into_iter().flatten().flatten();
+    let mut entries = fs::read_dir(dir.path()).into_iter().flatten().flatten();
     let top = match (entries.next(), entries.next()) {
         (Some(only), None) if only.path().is_dir() => only.path(),
-        _ => dir.0.clone(),
+        _ => dir.path().to_owned(),
     };
     let mut compose = options.compose.clone();
     // The content is untrusted, so it may not read local files, and its own files are only
     // temporary.
     compose.is_untrusted = true;
-    if top == dir.0 {
+    if top == dir.path() {
         let last = name.rsplit('/').next().unwrap_or(name);
         compose.directory_name = last.split(['.', ':', '@']).next().map(str::to_owned);
     }
@@ -225,7 +227,7 @@ fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Sou
     let (set, now) = (options.set.as_slice(), options.now);
     let loaded = smr_pack::read_encrypted_dir(&top, set, now, &compose, &no_decrypt);
     // Show the archive's name in messages instead of the temporary path.
-    let temp_path = dir.0.display().to_string();
+    let temp_path = dir.path().display().to_string();
     let relabel = |text: &mut String| *text = text.replace(&temp_path, name);
     let mut loaded = loaded.map_err(|error| match error {
         smr_pack::Error::Compose { mut issues } => {
@@ -246,28 +248,6 @@ fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Sou
 pub(crate) fn is_archive(name: &str) -> bool {
     let name = name.to_lowercase();
     [".tar", ".tar.gz", ".tgz", ".zip"].iter().any(|suffix| name.ends_with(suffix))
-}
-
-/// A private temporary directory that is removed on drop.
-struct TempDir(PathBuf);
-
-impl TempDir {
-    fn new(now: jiff::Timestamp) -> Result<Self, Error> {
-        let name = format!("smr-pack-{}-{}", std::process::id(), now.as_nanosecond());
-        let path = std::env::temp_dir().join(name);
-        // Never reuse a directory: it could belong to another user, who could then read the
-        // contents.
-        let created = fs::create_dir_all(std::env::temp_dir())
-            .and_then(|()| fs::DirBuilder::new().mode(0o700).create(&path));
-        created.map_err(|source| Error::Write { path: path.clone(), source })?;
-        Ok(Self(path))
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
 }
 
 /// Reads sources, none of which may be a resource, and combines them into one request body.
@@ -325,22 +305,4 @@ pub(crate) fn refuse_unused_set(names: &[String], set: &[String]) -> Result<(), 
 /// Prints a warning to standard error.
 fn warn(text: impl Display) {
     smr_cli_runtime::output::write_stderr(&format!("warning: {text}\n"));
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
-    use super::*;
-
-    #[test]
-    fn temporary_files_are_unpacked_into_a_private_directory() {
-        let now = jiff::Timestamp::now();
-        let scratch = TempDir::new(now).unwrap();
-        let path = scratch.0.clone();
-        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o700);
-        assert!(TempDir::new(now).is_err(), "one that is there is not taken");
-        drop(scratch);
-        assert!(!path.exists());
-    }
 }

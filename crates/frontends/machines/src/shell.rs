@@ -1,17 +1,13 @@
 //! `machine ssh`, `machine scp` and `machine ip`.
 
-use std::{
-    ffi::OsString,
-    fs::{self, DirBuilder},
-    os::unix::{fs::DirBuilderExt as _, process::CommandExt as _},
-    path::Path,
-};
+use std::{ffi::OsString, fs, os::unix::process::CommandExt as _, path::Path};
 
 use smr_cli_runtime::{
     args::{MachineScpArgs, MachineSshArgs},
     error::Error,
     outcome::{DONE, Outcome},
     settings::Settings,
+    temp_dir::private_temp_dir,
 };
 
 use crate::{host::resolve, qemu, record::Machines, ssh::Connection};
@@ -96,15 +92,14 @@ pub(crate) fn scp(settings: &Settings, args: &MachineScpArgs) -> Outcome {
     }
     // A single `scp` call cannot verify the stored host keys of two machines, so copy the files
     // through a temporary directory on this computer.
-    let dir = std::env::temp_dir().join(format!("smr-scp-{}", &smr_pki::random_code()[..16]));
-    let failed = |source| Error::Write { path: dir.clone(), source };
-    DirBuilder::new().mode(0o700).create(&dir).map_err(failed)?;
-    let outcome = download(settings, args, &remote, &dir).and_then(|code| {
-        paths.extend(fs::read_dir(&dir).map_err(failed)?.flatten().map(|it| it.path().into()));
-        if code == DONE { upload(paths) } else { Ok(code) }
-    });
-    let _ = fs::remove_dir_all(&dir);
-    outcome
+    let temporary = private_temp_dir("smr-scp-")?;
+    let dir = temporary.path();
+    let code = download(settings, args, &remote, dir)?;
+
+    let files =
+        fs::read_dir(dir).map_err(|source| Error::Write { path: dir.to_owned(), source })?;
+    paths.extend(files.flatten().map(|it| it.path().into()));
+    if code == DONE { upload(paths) } else { Ok(code) }
 }
 
 fn download(settings: &Settings, args: &MachineScpArgs, sources: &[String], to: &Path) -> Outcome {

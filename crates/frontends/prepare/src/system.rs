@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::{Read as _, Write as _},
+    io::Read as _,
     net::{IpAddr, Ipv4Addr},
     os::unix::fs::MetadataExt as _,
     path::Path,
@@ -117,15 +117,9 @@ pub(crate) fn check_memory_limits(fix: bool, report: &mut Report) -> Result<bool
 
 /// Replaces a file atomically, so that a power failure cannot leave it partly written.
 pub(crate) fn replace(path: &Path, text: &str) -> Result {
-    let temp_path = path.with_extension("smr-new");
-    let put = || {
-        fs::create_dir_all(path.parent().unwrap_or(path))?;
-        let mut file = File::create(&temp_path)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temp_path, path)
-    };
-    put().map_err(|err| cannot_write(path, err))
+    fs::create_dir_all(path.parent().unwrap_or(path))
+        .and_then(|()| smr_pki::replace_file(path, text.as_bytes(), None))
+        .map_err(|err| cannot_write(path, err))
 }
 
 /// Returns whether an upgrade has requested a reboot, or has installed a kernel since the last

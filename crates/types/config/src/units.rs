@@ -2,36 +2,16 @@
 
 use std::time::Duration;
 
-use smr_model::Bytes;
+use smr_model::{Bytes, GoDuration};
 
-const DURATION_UNITS: [(&str, u64); 6] = [
-    ("w", 7 * 24 * 3_600_000),
-    ("d", 24 * 3_600_000),
-    ("h", 3_600_000),
-    ("m", 60_000),
-    ("s", 1000),
-    ("ms", 1),
-];
+/// Weeks are read but never written, so that `364d` is not formatted differently from `365d`.
+const DURATION_UNITS: [(&str, u64); 5] =
+    [("d", 24 * 3_600_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
-/// Parses `30s`, `1h30m` or `90d`. Returns `None` for other input and on overflow.
+/// Parses a duration as in definitions. Returns `None` for other input, including parts of a millisecond.
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
-    let mut rest = text;
-    let mut total: u64 = 0;
-    let mut last = u64::MAX;
-    while !rest.is_empty() {
-        let (number, after) = split_number(rest)?;
-        let end = after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len());
-        let (unit, after) = after.split_at(end);
-        let factor = factor_of(unit, &DURATION_UNITS)?;
-        // Units must go from large to small, each at most once.
-        if factor >= last {
-            return None;
-        }
-        last = factor;
-        total = total.checked_add(number.checked_mul(factor)?)?;
-        rest = after;
-    }
-    (last != u64::MAX).then(|| Duration::from_millis(total))
+    let GoDuration(duration) = text.parse().ok()?;
+    duration.subsec_nanos().is_multiple_of(1_000_000).then_some(duration)
 }
 
 /// Formats a duration in the largest unit that needs no fraction: `90d`, `36h`, `1500ms`.
@@ -40,8 +20,7 @@ pub(crate) fn format_duration(duration: Duration) -> String {
     if millis == 0 {
         return "0s".to_owned();
     }
-    // Weeks are parsed but never written, so that `364d` is not formatted differently from `365d`.
-    let (unit, factor) = DURATION_UNITS[1..]
+    let (unit, factor) = DURATION_UNITS
         .iter()
         .find(|(_, factor)| millis.is_multiple_of(*factor))
         .expect("the smallest unit is 1 ms, which divides every duration");
@@ -61,16 +40,6 @@ pub(crate) fn format_size(bytes: u64) -> String {
     if text.ends_with('B') { text } else { text + "B" }
 }
 
-fn split_number(text: &str) -> Option<(u64, &str)> {
-    let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, rest) = text.split_at(end);
-    Some((number.parse().ok()?, rest))
-}
-
-fn factor_of(unit: &str, units: &[(&str, u64)]) -> Option<u64> {
-    units.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -81,10 +50,9 @@ mod tests {
             assert_eq!(format_duration(parse_duration(text).unwrap()), text);
         }
         assert_eq!(parse_duration("1h30m"), Some(Duration::from_mins(90)));
+        assert_eq!(parse_duration("1.5h"), parse_duration("90m"));
         assert_eq!(parse_duration("2w"), parse_duration("14d"));
-        for bad in
-            ["", "30", "s", "30 s", "-1s", "1.5h", "30m1h", "1s1s", "1y", "99999999999999999w"]
-        {
+        for bad in ["", "30", "s", "30 s", "-1s", "500us", "1y", "99999999999999999w"] {
             assert_eq!(parse_duration(bad), None, "{bad}");
         }
     }

@@ -65,6 +65,7 @@ impl FromStr for GoDuration {
                 "m" => 60.0,
                 "h" => 3600.0,
                 "d" => 86400.0,
+                "w" => 7.0 * 86400.0,
                 _ => return Err(err()),
             };
             total += number * factor;

@@ -2,14 +2,16 @@
 
 use std::{
     fs::{self, OpenOptions},
-    io::{self, Read as _, Seek as _, SeekFrom},
+    io::{Read as _, Seek as _, SeekFrom},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
 };
 
-use smr_cli_runtime::{args::ManagerStartArgs, error::Error, settings::Settings};
+use smr_cli_runtime::{
+    args::ManagerStartArgs, error::Error, settings::Settings, temp_dir::private_temp_dir,
+};
 use smr_config::Override;
 use tokio::{net::UnixDatagram, process::Command};
 
@@ -53,8 +55,8 @@ pub(crate) async fn launch(
     let log_start = out.metadata().map_err(failed)?.len();
     // Keep the socket out of the data directory: a new node rejects one that contains unknown
     // files.
-    let private = PrivateDir::new()?;
-    let socket_path = private.0.join("ready");
+    let private = private_temp_dir("smr-")?;
+    let socket_path = private.path().join("ready");
     let socket = UnixDatagram::bind(&socket_path)
         .map_err(|source| Error::Write { path: socket_path.clone(), source })?;
     command.env("NOTIFY_SOCKET", &socket_path);
@@ -104,30 +106,4 @@ fn last_lines(log: &Path, start: u64) -> Vec<String> {
     let bytes = read().unwrap_or_default();
     let lines: Vec<String> = String::from_utf8_lossy(&bytes).lines().map(str::to_owned).collect();
     lines[lines.len().saturating_sub(LINES)..].to_vec()
-}
-
-/// A new private temporary directory that is removed on drop.
-struct PrivateDir(PathBuf);
-
-impl Drop for PrivateDir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-impl PrivateDir {
-    fn new() -> Result<Self, Error> {
-        let base = std::env::temp_dir();
-        let mut number = 0;
-        loop {
-            let path = base.join(format!("smr-{}-{number}", std::process::id()));
-            match fs::DirBuilder::new().mode(0o700).create(&path) {
-                Err(err) if err.kind() == io::ErrorKind::AlreadyExists && number < 100 => {
-                    number += 1;
-                }
-                Err(source) => return Err(Error::Write { path, source }),
-                Ok(()) => return Ok(Self(path)),
-            }
-        }
-    }
 }

@@ -1,8 +1,8 @@
 //! Persists `smrmgr` flags in `smr.toml`, so that they also apply to later starts.
 
 use std::{
-    fs,
-    io::{self, Write as _},
+    fs, io,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -62,18 +62,9 @@ pub(super) fn write(
 pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     // Replace the target of a symlink, not the link itself.
     let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let dir = path.parent().unwrap_or(Path::new("/"));
-    fs::create_dir_all(dir)?;
-    let temp_path = dir.join(format!(".smr.toml.{}", std::process::id()));
-    let put = || {
-        let mut file = fs::File::create(&temp_path)?;
-        // Restrict the file before writing, because it may hold credentials.
-        if let Ok(existing) = fs::metadata(&path) {
-            file.set_permissions(existing.permissions())?;
-        }
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temp_path, &path)
-    };
-    put().inspect_err(|_| drop(fs::remove_file(&temp_path)))
+    fs::create_dir_all(path.parent().unwrap_or(Path::new("/")))?;
+
+    // The file keeps its mode, because it may hold credentials.
+    let mode = fs::metadata(&path).ok().map(|it| it.permissions().mode() & 0o7777);
+    smr_pki::replace_file(&path, text.as_bytes(), mode)
 }

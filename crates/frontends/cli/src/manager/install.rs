@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    os::unix::fs::{PermissionsExt as _, symlink},
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
 };
 
@@ -69,14 +69,7 @@ fn install_binary(binary: &Path, target: &Path) -> io::Result<()> {
     if fs::canonicalize(binary)? == fs::canonicalize(target).unwrap_or_default() {
         return Ok(());
     }
-    let temp_path = dir.join(format!(".{BINARY_NAME}.{}", std::process::id()));
-    let copied = || {
-        fs::copy(binary, &temp_path)?;
-        fs::set_permissions(&temp_path, fs::Permissions::from_mode(0o755))?;
-        fs::File::open(&temp_path)?.sync_all()?;
-        fs::rename(&temp_path, target)
-    };
-    copied().inspect_err(|_| drop(fs::remove_file(&temp_path)))
+    smr_pki::replace_file(target, fs::File::open(binary)?, Some(0o755))
 }
 
 /// Creates a symlink to the binary. It may replace the downloaded file, if that has the same name.

@@ -3,13 +3,8 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, OpenOptions},
-    io::Write as _,
-    os::unix::{
-        ffi::OsStrExt as _,
-        fs::{DirBuilderExt as _, OpenOptionsExt as _},
-        process::CommandExt as _,
-    },
+    fs,
+    os::unix::{ffi::OsStrExt as _, fs::DirBuilderExt as _, process::CommandExt as _},
     path::{Path, PathBuf},
     process::Command,
 };
@@ -99,17 +94,7 @@ fn write_token(path: &Path, token: &[u8]) -> Result<(), Error> {
     if let Some(dir) = path.parent() {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
     }
-    let mut temp_path: PathBuf = path.to_owned();
-    temp_path.set_extension("part");
-    let _ = fs::remove_file(&temp_path);
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&temp_path)
-        .map_err(failed)?;
-    file.write_all(token).and_then(|()| file.write_all(b"\n")).map_err(failed)?;
-    fs::rename(&temp_path, path).map_err(failed)
+    smr_pki::replace_file(path, &*[token, b"\n"].concat(), Some(0o600)).map_err(failed)
 }
 
 /// Re-executes the binary with the same arguments but without the variable. Returns only on

@@ -33,7 +33,8 @@ fn a_file_reads_the_same_in_every_self_identifying_encoding() {
     let clean = template(&place, &["plain.yaml"]).stdout;
     let wide: Vec<u8> =
         format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    let big: Vec<u8> =
+        format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect();
     for bytes in [
         wide,
         big,
