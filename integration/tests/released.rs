@@ -173,6 +173,12 @@ fn commands_settings_and_routes_of_the_previous_release_are_still_there() {
 }
 
 #[test]
+fn the_feature_level_was_raised_after_the_previous_release() {
+    // The sixth release has level 24, and each later one the next.
+    assert_eq!(smr_model::PREVIOUS_LEVEL as usize, 24 + (RELEASES.len() - 6));
+}
+
+#[test]
 fn the_metrics_of_the_previous_release_are_still_there() {
     let Some(clock) = Clock::at(PREVIOUS.time) else { return };
     promises::metrics(&opened(PREVIOUS, clock));

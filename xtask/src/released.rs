@@ -53,6 +53,21 @@ pub(crate) fn ensure(release: ReleasedCommit, target: Option<PathBuf>) -> Result
     })
 }
 
+/// Reports lists of interfaces that are not those of the previous release.
+pub(crate) fn problems(root: &Path) -> Vec<String> {
+    let [.., previous] = RELEASES;
+    let mut problems = Vec::new();
+    for release in RELEASES {
+        for list in ["commands", "metrics", "routes", "settings"] {
+            let path = format!("integration/tests/released/{}/{list}.txt", release.name());
+            if root.join(&path).exists() != (release == previous) {
+                problems.push(format!("{path}: exactly the previous release has this list"));
+            }
+        }
+    }
+    problems
+}
+
 fn git() -> Command {
     let mut git = Command::new("git");
     git.current_dir(paths::root());

@@ -51,6 +51,7 @@ fn problems() -> Result<Vec<String>> {
     problems.extend(ceilings::problems(&root));
     problems.extend(documents::problems(&root));
     problems.extend(manual::problems(&root));
+    problems.extend(crate::released::problems(&root));
     problems.extend(generate::problems());
     Ok(problems)
 }
