@@ -94,6 +94,18 @@ fn an_orphan_returns_to_its_port_if_an_existing_service_fails_there() -> Result<
 }
 
 #[test]
+fn a_database_is_not_scaled_onto_its_own_files() -> Result<()> {
+    with_shop(|shop| {
+        let services = format!("db: {{{IDLE}, volumes: ['data:/var/lib/mysql']}}");
+        let file = format!("name: shop\nservices: {{{services}}}\nvolumes: {{data: }}\n");
+        shop.developer.write("compose.yaml", &file)?;
+        shop.developer.ok(APPLY)?;
+
+        shop.fails("smrctl scale shop/db 2", "overwrite each other's data")
+    })
+}
+
+#[test]
 fn the_same_apply_repeats_a_migration_that_is_a_service() -> Result<()> {
     with_shop(|shop| {
         shop.write(&format!(

@@ -11,12 +11,12 @@
 //! | a removal, restart or rollback | none is refused |
 //! | `status` and alerts | each hazard of a stored object is a problem |
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, net::IpAddr, path::Path};
 
 use crate::{
     Definition, Kind, ObjectKey, PortRange, Protocol, Spec, port_ranges,
     schedule::pipes::has_unchecked_pipe,
-    spec::{ContainersSpec, Port, Route, SpreadKind, VolumeType},
+    spec::{ContainersSpec, Port, Route, SpreadKind, Strategy, Volume, VolumeType},
 };
 
 /// One such setting.
@@ -46,6 +46,7 @@ enum Cause {
     UrlBesideCommand,
     Nodes,
     AgentsOfUniform,
+    DatabaseWithReplicas { mount_point: String },
     HashAsPassword,
     EmptyPassword { route: String },
     MissingRclone,
@@ -73,6 +74,7 @@ pub fn hazards(definition: &Definition) -> Vec<Hazard> {
             found.check_host_network(spec);
             found.check_placement(spec);
             found.check_probes(spec);
+            found.check_database(spec);
             found.check_mounts(spec, "spec");
             if let Some(init) = init {
                 found.check_mounts(init, "initContainer");
@@ -287,6 +289,23 @@ impl Hazards {
         }
     }
 
+    fn check_database(&mut self, spec: &ContainersSpec) {
+        let is_locked = |it: &Volume| is_database_directory(&spec.image, &it.mount_point);
+        let mut volumes = spec.volumes.iter();
+
+        if let Some(volume) = volumes.find(|it| spec.has_writers_on_one_node(it) && is_locked(it)) {
+            self.add(
+                Cause::DatabaseWithReplicas { mount_point: volume.mount_point.clone() },
+                "spec.replicas",
+                format!(
+                    "several database servers on one `{}` would overwrite each other's data",
+                    volume.mount_point
+                ),
+                "keep one replica; for a cluster, write a service with its own volume for each member",
+            );
+        }
+    }
+
     fn check_mounts(&mut self, spec: &ContainersSpec, root: &str) {
         for (index, volume) in spec.volumes.iter().enumerate() {
             let mount_point = || volume.mount_point.clone();
@@ -308,6 +327,37 @@ impl Hazards {
                 );
             }
         }
+    }
+}
+
+/// Returns whether a well-known database keeps its files there. The lock files of most of them name
+/// a process, and so do not keep out a server in another container.
+fn is_database_directory(image: &str, mount_point: &str) -> bool {
+    const DIRECTORIES: [&str; 3] = ["/var/lib/postgresql", "/var/lib/mysql", "/data/db"];
+    const IMAGES_WITH_DATA: [&str; 2] = ["redis", "valkey"];
+
+    let (path, image) = (Path::new(mount_point), crate::full_image_name(image));
+    let name = image.rsplit('/').next().and_then(|it| it.split(':').next()).unwrap_or_default();
+    DIRECTORIES.iter().any(|directory| path.starts_with(directory))
+        || (path == Path::new("/data") && IMAGES_WITH_DATA.contains(&name))
+}
+
+impl ContainersSpec {
+    /// Returns whether several replicas may run on one node and write to the same files of this mount.
+    pub(crate) fn has_writers_on_one_node(&self, volume: &Volume) -> bool {
+        let is_one_per_node = self
+            .placement
+            .as_ref()
+            .is_some_and(|it| it.strategy == Some(Strategy::Global) || it.max_per_node == Some(1));
+        let is_per_replica = [&volume.name, &volume.host_path, &volume.subdirectory]
+            .iter()
+            .any(|text| text.contains("(("));
+
+        matches!(volume.kind, VolumeType::Volume | VolumeType::Bind)
+            && !volume.read_only
+            && self.replica_count() > 1
+            && !is_one_per_node
+            && !is_per_replica
     }
 }
 
@@ -360,6 +410,28 @@ mod tests {
             (json!({"container": "80"}), false),
         ] {
             assert_eq!(!hazards(&service(json!([port]))).is_empty(), is_hazard, "{port}");
+        }
+    }
+
+    #[test]
+    fn replicas_of_a_database_need_a_volume_each() {
+        for (image, replicas, name, mount_point, is_hazard) in [
+            ("redis:7", 2, "data", "/data", true),
+            ("registry.test:5000/valkey/valkey", 3, "data", "/data/", true),
+            ("own-postgres", 2, "data", "/var/lib/postgresql/data", true),
+            ("mariadb", 2, "data", "/var/lib/mysql", true),
+            ("mariadb", 1, "data", "/var/lib/mysql", false),
+            ("mariadb", 2, "data-(( .index ))", "/var/lib/mysql", false),
+            ("mariadb", 2, "data", "/var/lib/mysql-files", false),
+            ("web", 2, "data", "/data", false),
+        ] {
+            let volumes = json!([{"type": "volume", "name": name, "mountPoint": mount_point}]);
+            let spec = json!({"image": image, "replicas": replicas, "volumes": volumes});
+            let meta = json!({"group": "shop", "name": "db"});
+            let document = json!({"kind": "containers", "meta": meta, "spec": spec});
+
+            let found = hazards(&serde_json::from_value(document).unwrap());
+            assert_eq!(!found.is_empty(), is_hazard, "{spec}");
         }
     }
 

@@ -6,7 +6,7 @@ use super::{Problems, names};
 use crate::{
     parser::field_path,
     socket_access::SOCKET_LABEL_VALUES,
-    spec::{ContainersSpec, Strategy, Volume, VolumeType},
+    spec::{ContainersSpec, Volume, VolumeType},
 };
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
@@ -213,18 +213,14 @@ fn files(volume: &Volume, path: &str, problems: &mut Problems) {
 
 /// Warns if replicas on the same node would write to the same volume, which few programs tolerate.
 fn warn_if_shared(spec: &ContainersSpec, volume: &Volume, path: &str, problems: &mut Problems) {
-    let placement = spec.placement.as_ref();
-    let one_per_node = placement
-        .is_some_and(|it| it.strategy == Some(Strategy::Global) || it.max_per_node == Some(1));
-    let is_shared = volume.kind == VolumeType::Volume
-        && !volume.read_only
-        && spec.replica_count() > 1
-        && !volume.name.contains("((");
-    if is_shared && !one_per_node {
+    if volume.kind == VolumeType::Volume && spec.has_writers_on_one_node(volume) {
         problems.warning(
             format!("{path}.name"),
             "replicas on the same node write to the same volume",
-            &format!("for one volume per replica, use `{}-(( .index ))`", volume.name),
+            &format!(
+                "for one volume per replica, use `{}-(( .index ))`, or no name in a Compose file",
+                volume.name
+            ),
         );
     }
 }
