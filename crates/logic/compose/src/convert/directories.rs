@@ -42,7 +42,7 @@ fn normalized(path: &FilePath, project: &Path) -> String {
 }
 
 /// Parses a `user` other than root. Only the image knows the ids of names.
-fn numeric_user(user: &str) -> Option<(u32, u32)> {
+pub(super) fn numeric_user(user: &str) -> Option<(u32, u32)> {
     let (user, group) = user.split_once(':').unwrap_or((user, ""));
     Some((user.parse().ok().filter(|it| *it != 0)?, group.parse().unwrap_or(0)))
 }

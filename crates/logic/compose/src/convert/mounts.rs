@@ -8,17 +8,18 @@ use std::{
 use smr_model::{VolumeScope, is_system_path};
 
 use super::{
-    Converter, content, content::Directories, escape_template, fit_object_name,
-    mount_options::tmpfs_options, object_name, objects::volume_scope, placement::is_absolute,
-    sanitized_name, service_object_name,
+    Converter, content, content::Directories, directories::numeric_user, escape_template,
+    fit_object_name, mount_options::tmpfs_options, object_name, objects::volume_scope,
+    placement::is_absolute, sanitized_name, service_object_name,
 };
 use crate::{
     collection::Item as _,
     document::{Map, Yaml},
     files::{Entry, Files, PrivatePermissions},
     location::{Located, SourceLocation},
-    model::Project,
+    model::{FileObject, Project},
     mount::Mount,
+    scalar::Mode,
     service::{Grant, Service},
 };
 
@@ -224,6 +225,10 @@ impl<'p> Converter<'p> {
                     let object = if is_config { self.config(source) } else { self.secret(source) };
                     let Some(object) = object else { continue };
 
+                    let private = declared.get(source).filter(|_| !is_config);
+                    let private = private.and_then(|it| self.private_grant(grant, it, service));
+                    let grant = private.as_ref().unwrap_or(grant);
+
                     let is_read_only = is_mount && (is_config || is_copied_secret(grant, &target));
                     let mut map = self.grant_mount(name, field, grant, object, target, is_config);
                     if is_read_only {
@@ -233,6 +238,30 @@ impl<'p> Converter<'p> {
                 }
             }
         }
+    }
+
+    /// Returns the grant with the owner and mode of a secret's file that other users cannot read, as
+    /// Compose mounts it. The owner of a file on another machine means nothing on a node.
+    fn private_grant(
+        &self,
+        grant: &Located<Grant>,
+        secret: &FileObject,
+        service: &Service,
+    ) -> Option<Located<Grant>> {
+        let is_written = grant.uid.is_some() || grant.gid.is_some() || grant.mode.is_some();
+        let file = secret.file.as_ref().filter(|_| self.convert_options.local && !is_written)?;
+        let Entry::File { private: Some(private), .. } = self.files.entry(&file.path) else {
+            return None;
+        };
+
+        let user = service.user.as_ref().and_then(|it| numeric_user(it));
+        let owner = user.map_or(private.owner, |(user, _)| user);
+        Some(grant.with(Grant {
+            uid: Some(grant.with(owner.to_string())),
+            gid: Some(grant.with(private.group.to_string())),
+            mode: Some(grant.with(Mode(private.mode))),
+            ..grant.value.clone()
+        }))
     }
 
     fn charge_grant(&mut self, grant: &Located<Grant>) -> bool {

@@ -205,6 +205,26 @@ fn a_directory_written_by_another_service_is_not_copied() {
 }
 
 #[test]
+fn a_private_secret_of_the_server_stays_private_in_its_container() {
+    let permissions = |fields: &str, local| {
+        let text = format!(
+            "services: {{web: {{image: web, {fields}}}}}\nsecrets: {{key: {{file: private.json}}}}\n"
+        );
+        let (made, _) = project(&text, local);
+        let (_, rest) = made.split_once("permissions: {")?;
+        Some(rest.split_once('}')?.0.to_owned())
+    };
+
+    let of_file = permissions("secrets: [key]", true);
+    assert_eq!(of_file.as_deref(), Some("owner: 1000, group: 100, permissions: 0600"));
+    let of_user = permissions("secrets: [key], user: '472'", true);
+    assert_eq!(of_user.as_deref(), Some("owner: 472, group: 100, permissions: 0600"));
+    let written = permissions("secrets: [{source: key, mode: 0444}]", true);
+    assert_eq!(written.as_deref(), Some("permissions: 0444"));
+    assert_eq!(permissions("secrets: [key]", false), None);
+}
+
+#[test]
 fn a_missing_directory_is_created() {
     let (text, output) = mounted("./music:/music:ro", true);
     assert!(
