@@ -117,7 +117,8 @@ fn a_dump_claims_no_volume_while_the_image_has_two_with_files() -> Result<()> {
     assert_eq!(claimed()?, ["/db"]);
 
     sh(&node, "shop/shop-db-1", "echo photo >/uploads/photo")?;
-    operate(&node, "backup", "shop/db", &[])?;
+    let error = operate(&node, "backup", "shop/db", &[]).unwrap_err();
+    assert!(format!("{error:#}").contains("has data in `/db` and `/uploads`"), "{error:#}");
     assert_eq!(claimed()?, [""; 0]);
     wait("the problem", LIMIT, || {
         let status = node.smrctl(&["status"]).map_err(|it| it.to_string())?.stdout;

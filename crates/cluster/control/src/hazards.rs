@@ -75,20 +75,25 @@ impl Control {
             found.extend(self.readable_objects(kind)?.iter().filter_map(|object| {
                 let of_logins = login_hazards(&object.definition, &without_password);
                 let mut of_file = hazards(&object.definition).into_iter().chain(of_logins);
-                let hazard = of_file.next().or_else(|| self.hazard_of_dump(&object.definition))?;
+                // All replicas have the same image, so the first stands for them.
+                let hazard = of_file.next().or_else(|| self.dump_hazard(&object.definition, 1))?;
                 Some(StoredHazard { key: object.key(), since: object.updated, hazard })
             }));
         }
         Ok(found)
     }
 
-    /// All replicas have the same image, so the first stands for them.
-    fn hazard_of_dump(&self, definition: &Definition) -> Option<Hazard> {
+    /// Returns the hazard of a replica's dump, with the volumes that only its image declares.
+    pub fn hazard_of_dump(&self, replica: &ReplicaKey) -> Option<Hazard> {
+        self.dump_hazard(&self.stored_object(&replica.object()).ok()??.definition, replica.index)
+    }
+
+    fn dump_hazard(&self, definition: &Definition, index: u32) -> Option<Hazard> {
         let Spec::Containers(spec, _) = &definition.spec else { return None };
         spec.backup.as_ref().filter(|it| !it.dump.is_empty())?;
 
-        let first = ReplicaKey::new(&definition.meta.group, &definition.meta.name, 1);
-        dump_hazard(spec, &self.filled_image_volumes(&first))
+        let replica = ReplicaKey::new(&definition.meta.group, &definition.meta.name, index);
+        dump_hazard(spec, &self.filled_image_volumes(&replica))
     }
 
     fn logins_without_password(&self) -> Result<BTreeSet<ObjectKey>, Error> {

@@ -134,6 +134,8 @@ pub enum Failure {
     NothingSaved,
     /// The dump has no bytes.
     EmptyDump,
+    /// The dump cannot stand for all of the replica's volumes. The text names them, and the way out.
+    VolumesBesideDump(String),
     /// The volumes have lost their files since the last backup.
     EmptyData,
     /// The last pass of a backup has exceeded `maxPause`.
@@ -287,6 +289,7 @@ impl Failure {
             Self::NotReady => "the replica is not ready; see `smrctl ps`".to_owned(),
             Self::NothingSaved => "restic has saved no snapshot".to_owned(),
             Self::EmptyDump => "`dump` has printed nothing".to_owned(),
+            Self::VolumesBesideDump(text) => format!("the backup {text}"),
             Self::EmptyData => {
                 "the data is empty, but that of the last backup was not; check for an unmounted disk, or allow that with `smrctl volume place VOLUME NODE --may-be-empty`".to_owned()
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use smr_backups::{Coverage, Line, Listing, Series, SnapshotKind, Unsettled, data_path};
 use smr_engine::Container;
-use smr_model::{Mount, Snapshot, spec::BackupMode};
+use smr_model::{Hazard, Mount, Snapshot, spec::BackupMode};
 use smr_operations::Failure;
 use smr_reconcile::ContainerKind;
 use tokio::time::{Instant, timeout};
@@ -62,6 +62,11 @@ impl Backups<'_> {
         self.remove_old(&listing)
             .await
             .map_err(|cause| after_snapshot(Failure::Retention(Box::new(cause))))?;
+        // Only a node can tell that the image has further volumes with files.
+        if let Some(Hazard { message, hint, .. }) = work.jobs.control.hazard_of_dump(work.replica) {
+            return Err(after_snapshot(Failure::VolumesBesideDump(format!("{message}; {hint}"))));
+        }
+
         let downtime = downtime
             .map(|time| format!("; the {} took {:.1} s", mode.as_str(), time.as_secs_f64()));
         work.begin_step(&format!(
