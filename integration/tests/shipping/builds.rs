@@ -264,7 +264,7 @@ fn a_build_is_found_again_by_its_tag_and_promoted_to_another_project() -> Result
 }
 
 #[test]
-fn a_volume_of_the_image_that_no_step_sees_is_named() -> Result<()> {
+fn a_volume_of_the_image_that_no_step_sees_fails_the_release() -> Result<()> {
     let Some(rig) = Rig::require(2) else { return Ok(()) };
     let (_cluster, developer) = &set_up(&rig, 1)?;
     developer
@@ -274,8 +274,9 @@ fn a_volume_of_the_image_that_no_step_sees_is_named() -> Result<()> {
   worker: {build: .}";
     developer.write("compose.yaml", services)?;
 
-    let said = developer.ok(SHIP)?.stderr;
-    assert!(said.contains("`shop/web` declares the volume `/data`"), "{said}");
-    assert!(!said.contains("`shop/worker` declares"), "{said}");
-    Ok(())
+    fails(developer, SHIP, "`shop/web` declares the volume `/data`")?;
+
+    let accepted = "x-smr: {ignore: [unprepared_volumes]}, pre_start";
+    developer.write("compose.yaml", &services.replace("pre_start", accepted))?;
+    developer.ok(SHIP).map(drop)
 }

@@ -5,7 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use smr_model::{Definition, Kind, ObjectKey, ReplicaState, Spec, is_scale_only, spec::Condition};
+use smr_model::{
+    Definition, Kind, ObjectKey, ReplicaState, Spec, annotations::UNPREPARED_VOLUMES,
+    is_scale_only, spec::Condition,
+};
 use smr_wire::ReleaseOutcome;
 
 use crate::{Control, DecryptedObject, Error, generation_inputs::Skip, ingress::Replacement};
@@ -30,10 +33,15 @@ impl Control {
         Ok(steps)
     }
 
-    /// Returns whether a stored service waits for steps.
-    pub fn has_steps(&self, key: &ObjectKey) -> bool {
-        let Ok(Some(service)) = self.stored_object(key) else { return false };
-        self.stored_steps(&service.definition).is_ok_and(|steps| !steps.is_empty())
+    /// Returns the service of a step that has its image, unless it accepts volumes that steps do not see.
+    pub fn service_to_prepare(&self, step: &ObjectKey) -> Option<ObjectKey> {
+        let step = self.stored_object(step).ok()??.definition;
+        let key = step.step_of()?;
+        let service = self.stored_object(&key).ok()??.definition;
+
+        let has_same_image = matches!((&step.spec, &service.spec),
+            (Spec::Containers(step, _), Spec::Containers(service, _)) if (&step.image, &step.tag) == (&service.image, &service.tag));
+        (has_same_image && !step.meta.annotations.contains_key(UNPREPARED_VOLUMES)).then_some(key)
     }
 
     /// Returns the state of a step's current generation, once its node has reported one.

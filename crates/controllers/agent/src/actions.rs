@@ -249,9 +249,7 @@ impl Executor {
             hooks::add_label(&mut spec, &hash);
             let of_image = volumes::mount_declared(engine, key, service, &mut spec).await?;
             refuse_empty_start(&self.control, engine, key, (&spec, generation), &of_image).await?;
-            if let Some(warning) = volumes::unprepared_warning(&self.control, key, &of_image) {
-                self.images.warn_unless_pending(key, warning);
-            }
+            volumes::refuse_unprepared(&self.control, key, &of_image)?;
         }
         let shares: Vec<_> = spec.mounts.iter().filter(|it| it.is_share).cloned().collect();
         volumes::check_volumes_exist(engine, key, &shares).await?;

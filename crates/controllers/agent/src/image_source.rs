@@ -145,12 +145,6 @@ impl ImageSource {
         self.warnings.lock().unwrap_or_else(PoisonError::into_inner).remove(replica)
     }
 
-    /// Records a warning about the replica's image, unless one about its source is pending.
-    pub(crate) fn warn_unless_pending(&self, replica: &ReplicaKey, warning: String) {
-        let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
-        warnings.entry(replica.clone()).or_insert(warning);
-    }
-
     fn warn(&self, replica: &ReplicaKey, warning: String) {
         self.warnings
             .lock()

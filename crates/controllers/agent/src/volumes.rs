@@ -45,18 +45,21 @@ pub(crate) async fn mount_declared(
     Ok(of_image)
 }
 
-/// Returns a warning if a service has steps, which cannot see these volumes of its image.
-pub(crate) fn unprepared_warning(
+/// Refuses a step that would fill a volume of its own, where its service has one from the same image.
+pub(crate) fn refuse_unprepared(
     control: &Control,
     key: &ReplicaKey,
     of_image: &[String],
-) -> Option<String> {
-    let path = of_image.first().filter(|_| control.has_steps(&key.object()))?;
-    Some(format!(
-        "the image of `{}/{}` declares the volume `{path}`, which its `pre_start` steps do not see; mount a \
-         named volume there if a step has to prepare it",
-        key.group, key.name
-    ))
+) -> Result<(), ActionError> {
+    let Some(path) = of_image.first() else { return Ok(()) };
+    let Some(service) = control.service_to_prepare(&key.object()) else { return Ok(()) };
+
+    let message = format!(
+        "the image of `{}/{}` declares the volume `{path}`, and what a step writes there would not reach the \
+         service; mount a named volume at that path, or accept this with `x-smr: {{ignore: [unprepared_volumes]}}`",
+        service.group, service.name
+    );
+    Err(ActionError { kind: ActionErrorKind::Refused, code: ReasonCode::EmptyStart, message })
 }
 
 fn is_same_path(one: &str, other: &str) -> bool {

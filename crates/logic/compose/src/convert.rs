@@ -234,6 +234,12 @@ impl Converter<'_> {
             return Vec::new();
         }
         let container_names = self.container_names();
+        let services = self.project.services.entries.iter();
+        let unprepared: Vec<String> = services
+            .filter(|(_, service)| steps::accepts_unprepared_volumes(service))
+            .map(|(name, _)| service_object_name(&self.group, name))
+            .collect();
+
         let mut writer = Writer::new(self.convert_options.comments);
         let write = |object: Object| {
             let mut meta = Map::default()
@@ -246,7 +252,10 @@ impl Converter<'_> {
                 .get(&object.name)
                 .map(|name| (annotations::CONTAINER_NAME, name.as_str()));
 
-            let annotations = step.or(job).into_iter().chain(container_name);
+            let accepted = step.filter(|(_, owner)| unprepared.iter().any(|it| it == owner));
+            let accepted = accepted.map(|_| (annotations::UNPREPARED_VOLUMES, "true"));
+
+            let annotations = step.or(job).into_iter().chain(accepted).chain(container_name);
             let annotations =
                 annotations.fold(Map::default(), |map, (key, value)| map.with(key, value));
             if object.kind == "containers" && !annotations.is_empty() {

@@ -16,6 +16,9 @@ pub const DOCKER_REQUEST: &str = "io.smr.docker.request";
 /// On a job from `pre_start`: the name of the service whose releases it precedes.
 pub const STEP_OF: &str = "io.smr.step-of";
 
+/// On a step whose service accepts that it does not see some volumes.
+pub const UNPREPARED_VOLUMES: &str = "io.smr.unprepared-volumes";
+
 /// On a job of a Compose file that restarts on failure. Its success is final, even during a shutdown.
 pub const JOB: &str = "io.smr.job";
 

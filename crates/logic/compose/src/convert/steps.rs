@@ -4,7 +4,10 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use smr_model::VolumeScope;
 
-use super::{objects::volume_scope, unsupported::Refusal};
+use super::{
+    objects::volume_scope,
+    unsupported::{Refusal, is_ignored},
+};
 use crate::{
     budget::MAX_SERVICES,
     deploy::{Deploy, UpdateRules},
@@ -17,6 +20,8 @@ use crate::{
 };
 
 const MAX_STEPS: usize = 8;
+/// The name in `ignore` for volumes that steps do not see.
+const UNPREPARED_VOLUMES: &str = "unprepared_volumes";
 /// The labels that concern mounts. Others would give a step the routes and schedules of its service.
 const INHERITED_LABELS: [&str; 3] =
     [smr_model::MOVABLE_LABEL, smr_model::SOCKET_LABEL, "io.smr.shared-volumes"];
@@ -97,9 +102,14 @@ fn refuse_unprepared_volumes(
         };
 
         let (owner, at) = (&format!("services.{name}"), &steps.location);
-        let refusal = Refusal { owner, path: "pre_start", name: "unprepared_volumes", at };
+        let refusal = Refusal { owner, path: "pre_start", name: UNPREPARED_VOLUMES, at };
         refusal.report(report, service.x_smr.as_ref(), &message, remedy);
     }
+}
+
+/// Returns whether a service accepts volumes that its steps do not see.
+pub(super) fn accepts_unprepared_volumes(service: &Service) -> bool {
+    is_ignored(service.x_smr.as_ref(), UNPREPARED_VOLUMES)
 }
 
 fn problem(
