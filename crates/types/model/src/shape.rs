@@ -4,7 +4,7 @@
 use std::sync::OnceLock;
 
 use schemars::{JsonSchema, generate::SchemaSettings};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::{
     definition::Meta,
@@ -208,6 +208,7 @@ fn shape(schema: &Value, root: &Value) -> Shape {
     if schema.get("enum").is_some() {
         return Shape::Choice(choices(schema));
     }
+
     match type_name(schema) {
         "string" => Shape::Text,
         "boolean" => Shape::Boolean,
@@ -218,32 +219,32 @@ fn shape(schema: &Value, root: &Value) -> Shape {
         }
         "object" => match (schema.get("properties"), schema.get("additionalProperties")) {
             (Some(Value::Object(properties)), _) => {
-                let required: Vec<&str> = schema
-                    .get("required")
-                    .and_then(Value::as_array)
-                    .map(|names| names.iter().filter_map(Value::as_str).collect())
-                    .unwrap_or_default();
-                let fields = properties
-                    .iter()
-                    .map(|(name, property)| Field {
-                        name: name.clone(),
-                        description: text(property, "description"),
-                        default: property.get("default").cloned(),
-                        required: required.contains(&name.as_str()),
-                        shape: shape(property, root),
-                    })
-                    .collect();
-                Shape::Object(ObjectShape {
-                    title: text(schema, "title"),
-                    description: text(schema, "description"),
-                    fields,
-                })
+                Shape::Object(object_shape(schema, properties, root))
             }
             (_, Some(inner)) if inner.is_object() => Shape::Map(Box::new(shape(inner, root))),
             _ => Shape::Map(Box::new(Shape::Any)),
         },
         _ => Shape::Any,
     }
+}
+
+fn object_shape(schema: &Value, properties: &Map<String, Value>, root: &Value) -> ObjectShape {
+    let required: Vec<&str> = schema
+        .get("required")
+        .and_then(Value::as_array)
+        .map(|names| names.iter().filter_map(Value::as_str).collect())
+        .unwrap_or_default();
+    let fields = properties
+        .iter()
+        .map(|(name, property)| Field {
+            name: name.clone(),
+            description: text(property, "description"),
+            default: property.get("default").cloned(),
+            required: required.contains(&name.as_str()),
+            shape: shape(property, root),
+        })
+        .collect();
+    ObjectShape { title: text(schema, "title"), description: text(schema, "description"), fields }
 }
 
 fn named(shape: Shape, name: &str) -> Shape {

@@ -233,6 +233,7 @@ fn read_value(
     if text.is_empty() && (!attribute.is_label() || operator.is_ordered()) {
         return Err(ConstraintError::NoValue { column });
     }
+
     match attribute {
         Attribute::Cpus => {
             let cpus: Cpus = text
@@ -261,6 +262,7 @@ fn read_value(
         }
         _ => {}
     }
+
     let value = text_or_regex(text, column)?;
     match (&value, attribute) {
         (Value::Regex(_), _) if operator.is_ordered() => Err(invalid(

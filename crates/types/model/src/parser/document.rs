@@ -28,6 +28,7 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
         walk.type_mismatch(node, "", "a mapping with `kind`, `meta` and `spec`", "");
         return None;
     };
+
     let envelope = Envelope::new(entries, &mut walk);
     let kind = envelope.kind(node, &mut walk);
     walk.kind = kind;
@@ -37,6 +38,7 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
     for (name, entry) in &envelope.entries {
         walk.check_anomaly(&entry.value, name);
     }
+
     let owner = envelope.owner();
     let mut canonical = Map::new();
     if let Some(kind) = kind {
@@ -55,6 +57,7 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
     if let Some(init) = envelope.init_container(kind, &mut walk) {
         canonical.insert("initContainer".to_owned(), init);
     }
+
     let positions = walk.positions;
     let typed: Result<Definition, _> = serde_path_to_error::deserialize(Value::Object(canonical));
     let definition = match typed {
@@ -75,16 +78,8 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
             return None;
         }
     };
-    let mut problems = validate_within(&definition, &mut report.budget);
-    if report.purpose == Purpose::Apply {
-        problems.extend(hazards(&definition).into_iter().map(|hazard| Problem {
-            severity: Severity::Error,
-            path: hazard.path,
-            message: hazard.message,
-            hint: hazard.hint.to_owned(),
-        }));
-    }
-    for problem in problems {
+
+    for problem in find_problems(&definition, report) {
         if report.failed_at(&problem.path) {
             continue;
         }
@@ -92,8 +87,23 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
             nearest_position(&problem.path, |p| positions.get(p).copied()).unwrap_or(node.position);
         report.add(problem.severity, at, &problem.path, problem.message, problem.hint);
     }
+
     let line = node.position.line;
     (!report.failed()).then_some(Document { number, line, definition, owner, positions })
+}
+
+/// Validates a definition. Its hazards are errors if it is about to be applied.
+fn find_problems(definition: &Definition, report: &mut Reporter) -> Vec<Problem> {
+    let mut problems = validate_within(definition, &mut report.budget);
+    if report.purpose == Purpose::Apply {
+        problems.extend(hazards(definition).into_iter().map(|hazard| Problem {
+            severity: Severity::Error,
+            path: hazard.path,
+            message: hazard.message,
+            hint: hazard.hint.to_owned(),
+        }));
+    }
+    problems
 }
 
 /// Returns the position of the field, or of the innermost enclosing field.

@@ -98,6 +98,7 @@ impl<'a> Walk<'a> {
             self.type_mismatch(node, path, "a mapping", &hint);
             return None;
         };
+
         let mut out = Map::new();
         let mut used: Vec<(&str, &str)> = Vec::new();
         for entry in entries {
@@ -109,6 +110,7 @@ impl<'a> Walk<'a> {
                 continue;
             }
             used.push((&field.name, &entry.key));
+
             // An unset variable leaves an empty value behind.
             if object.title == "Route"
                 && matches!(&*field.name, "allow" | "auth" | "forwardAuth")
@@ -118,6 +120,7 @@ impl<'a> Walk<'a> {
                 let hint = "give it a value, or remove it to admit everybody".to_owned();
                 self.report.error(entry.position, &inner, "is empty".to_owned(), hint);
             }
+
             if !self.check_anomaly(&entry.value, &inner) || entry.value.is_null() {
                 continue;
             }
@@ -133,8 +136,20 @@ impl<'a> Walk<'a> {
                 out.insert(field.name.clone(), value);
             }
         }
+
+        self.report_missing_fields(node, path, object, &out);
+        Some(out)
+    }
+
+    fn report_missing_fields(
+        &mut self,
+        node: &Node,
+        path: &str,
+        object: &ObjectShape,
+        values: &Map<String, Value>,
+    ) {
         for field in object.fields.iter().filter(|f| f.required) {
-            let is_set = out.contains_key(&field.name);
+            let is_set = values.contains_key(&field.name);
             if !is_set && !self.report.failed_at(&field_path(path, &field.name)) {
                 let message = "is missing".to_owned();
                 self.report.error(
@@ -145,7 +160,6 @@ impl<'a> Walk<'a> {
                 );
             }
         }
-        Some(out)
     }
 
     /// Returns the field that an entry sets, or `None` after reporting it as unknown.

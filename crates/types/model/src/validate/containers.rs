@@ -48,6 +48,32 @@ pub(super) fn spec(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mu
 
 /// Validates an init container. It runs once, so replication and probe fields have no effect.
 pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) {
+    unused_in_init(init, problems);
+    forbidden_in_init(init, problems);
+
+    let relevant = ContainersSpec {
+        replicas: None,
+        dependencies: Vec::new(),
+        readiness: Vec::new(),
+        liveness: Vec::new(),
+        ports: Vec::new(),
+        routes: Vec::new(),
+        endpoint: None,
+        spread: None,
+        placement: None,
+        reschedule: Reschedule::default(),
+        reschedule_grace: None,
+        update: None,
+        restart_attempts: None,
+        manual_start: false,
+        remove_when_done: false,
+        engine_name: String::new(),
+        ..init.clone()
+    };
+    spec(meta, &relevant, "initContainer", problems);
+}
+
+fn unused_in_init(init: &ContainersSpec, problems: &mut Problems) {
     let unused = [
         ("replicas", init.replicas.is_some()),
         ("dependencies", !init.dependencies.is_empty()),
@@ -73,6 +99,9 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
             problems.warning(path, "has no effect on an init container", "");
         }
     }
+}
+
+fn forbidden_in_init(init: &ContainersSpec, problems: &mut Problems) {
     for (field, is_set) in [
         ("schedule", init.schedule.is_some()),
         ("jobs", !init.jobs.is_empty()),
@@ -90,32 +119,13 @@ pub(super) fn init(meta: &Meta, init: &ContainersSpec, problems: &mut Problems) 
             );
         }
     }
+
     let ingress = init.ports.iter().enumerate().filter(|(_, port)| port.is_ingress());
     let routes = (!init.routes.is_empty()).then(|| "routes".to_owned());
     for field in ingress.map(|(index, _)| format!("ports[{index}].mode")).chain(routes) {
         let message = "an init container receives no connections";
         problems.error(format!("initContainer.{field}"), message, "move it to `spec`");
     }
-    let relevant = ContainersSpec {
-        replicas: None,
-        dependencies: Vec::new(),
-        readiness: Vec::new(),
-        liveness: Vec::new(),
-        ports: Vec::new(),
-        routes: Vec::new(),
-        endpoint: None,
-        spread: None,
-        placement: None,
-        reschedule: Reschedule::default(),
-        reschedule_grace: None,
-        update: None,
-        restart_attempts: None,
-        manual_start: false,
-        remove_when_done: false,
-        engine_name: String::new(),
-        ..init.clone()
-    };
-    spec(meta, &relevant, "initContainer", problems);
 }
 
 fn image_and_tag(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
@@ -170,6 +180,12 @@ fn depends_on_itself(meta: &Meta, dependency: &Dependency) -> bool {
 }
 
 fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
+    network_attachments(spec, root, problems);
+    network_mode(spec, root, problems);
+    name_resolution(spec, root, problems);
+}
+
+fn network_attachments(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     let mut seen = BTreeSet::new();
     for (index, network) in spec.networks.iter().enumerate() {
         let path = format!("{root}.networks[{index}].name");
@@ -193,6 +209,9 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             }
         }
     }
+}
+
+fn network_mode(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     let mode = spec.network_mode.strip_prefix("container:").unwrap_or(&spec.network_mode);
     if !spec.network_mode.is_empty() && !mounts::engine_name(mode) {
         let message = format!("`{}` is not a network mode", spec.network_mode);
@@ -207,18 +226,23 @@ fn networks(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             problems.error(format!("{root}.{field}"), message.clone(), "remove one of the two");
         }
     }
+}
+
+fn name_resolution(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, server) in spec.dns.iter().enumerate() {
         if server.parse::<IpAddr>().is_err() {
             let message = format!("`{server}` is not an IP address");
             problems.error(format!("{root}.dns[{index}]"), message, "");
         }
     }
+
     for (index, alias) in spec.aliases.iter().enumerate() {
         let path = format!("{root}.aliases[{index}]");
         if dns_name(alias, &path, problems) && spec.network_mode == "host" {
             problems.warning(&path, "has no effect with `network_mode: host`", "");
         }
     }
+
     for (host, address) in &spec.extra_hosts {
         let path = field_path(&format!("{root}.extraHosts"), host);
         if host.is_empty() || host.contains(|c: char| c.is_whitespace() || c == ':') {

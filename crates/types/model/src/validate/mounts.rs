@@ -16,6 +16,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             problems.error(path, format!("mountpoints need to be unique: {point}"), "");
         }
     };
+
     for (index, volume) in spec.volumes.iter().enumerate() {
         let path = format!("{root}.volumes[{index}]");
         source(volume, &path, problems);
@@ -28,6 +29,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             unique(&volume.mount_point, &path, problems);
         }
     }
+
     for (index, resource) in spec.resources.iter().enumerate() {
         let path = format!("{root}.resources[{index}]");
         if !resource.host_path.is_empty() {
@@ -39,25 +41,33 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             unique(&resource.mount_point, &path, problems);
         }
     }
+
     for (index, secret) in spec.secrets.iter().enumerate() {
         let path = format!("{root}.secrets[{index}].mountPoint");
         if !secret.key.is_empty() && mount_point(&secret.path(), &path, problems) {
             unique(&secret.path(), &path, problems);
         }
     }
+
     for point in spec.tmpfs.keys() {
         let path = field_path(&format!("{root}.tmpfs"), point);
         if mount_point(point, &path, problems) {
             unique(point, &path, problems);
         }
     }
+
     for (index, point) in spec.engine.anonymous_volumes.iter().enumerate() {
         let path = format!("{root}.anonymousVolumes[{index}]");
         if mount_point(point, &path, problems) {
             unique(point, &path, problems);
         }
     }
+
     movable(spec, root, problems);
+    devices(spec, root, problems);
+}
+
+fn devices(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (index, device) in spec.devices.iter().enumerate() {
         let path = format!("{root}.devices[{index}]");
         absolute(&device.host, format!("{path}.host"), problems);

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use super::{Problems, names};
 use crate::DataJob;
 use crate::spec::{
-    BackupTargetSpec, CalendarError, ContainersSpec, JobPlace, Overlap, RestartPolicy, Schedule,
-    is_emptied,
+    Backup, BackupTargetSpec, CalendarError, ContainersSpec, JobPlace, Overlap, RestartPolicy,
+    Schedule, is_emptied,
 };
 
 /// The runs of one due time are created in one transaction.
@@ -20,22 +20,12 @@ const MAX_HISTORY: u32 = 100;
 
 pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     if let Some(backup) = &spec.backup {
-        let path = format!("{root}.backup");
-        for (field, message, hint) in backup.mistakes() {
-            problems.error(format!("{path}.{field}"), message, hint);
-        }
-        for (field, message, hint) in backup.risks() {
-            problems.warning(format!("{path}.{field}"), message, hint);
-        }
-        schedule(&backup.schedule_of(DataJob::Backup, ""), &path, "schedule", problems);
-        let check = Schedule { time_zone: String::new(), ..backup.schedule_of(DataJob::Check, "") };
-        if !check.cron.is_empty() {
-            schedule(&check, &path, "check.schedule", problems);
-        }
+        backup_settings(backup, root, problems);
     }
     for (field, message, hint) in spec.standby.iter().flat_map(|it| it.mistakes()) {
         problems.error(format!("{root}.standby.{field}"), message, hint);
     }
+
     let has_runs = spec.schedule.is_some() || spec.backup.is_some() || spec.standby.is_some();
     if has_runs && spec.replica_count() > MAX_REPLICAS {
         let hint = format!("allowed: 0 to {MAX_REPLICAS}");
@@ -45,37 +35,60 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             &hint,
         );
     }
+
     if let Some(own) = &spec.schedule {
         schedule(own, &format!("{root}.schedule"), "cron", problems);
-        for (field, is_set, hint) in [
-            (
-                "ports",
-                spec.ports.iter().any(|it| !it.host.is_empty()),
-                "a job receives no connections",
-            ),
-            ("routes", !spec.routes.is_empty(), "a job receives no connections"),
-            ("jobs", !spec.jobs.is_empty(), "`jobs` are commands of a service that keeps running"),
-            (
-                "keepContainer",
-                spec.keep_container,
-                "each run has a new container; use a service or `smrctl apply`",
-            ),
-            ("removeWhenDone", spec.remove_when_done, "a schedule is never done"),
-            ("maxConcurrent", spec.max_concurrent.is_some(), "all replicas run at each due time"),
-        ] {
-            if is_set {
-                problems.error(
-                    format!("{root}.{field}"),
-                    "cannot be combined with `schedule`",
-                    hint,
-                );
-            }
-        }
-        if spec.restart == RestartPolicy::OnFailure && own.retries == 0 {
-            let hint = "`retries` in `schedule` repeats a failed run";
-            problems.warning(format!("{root}.restart"), "has no effect with `schedule`", hint);
+        conflicts_with_schedule(spec, own, root, problems);
+    }
+    jobs(spec, root, problems);
+}
+
+fn backup_settings(backup: &Backup, root: &str, problems: &mut Problems) {
+    let path = format!("{root}.backup");
+    for (field, message, hint) in backup.mistakes() {
+        problems.error(format!("{path}.{field}"), message, hint);
+    }
+    for (field, message, hint) in backup.risks() {
+        problems.warning(format!("{path}.{field}"), message, hint);
+    }
+
+    schedule(&backup.schedule_of(DataJob::Backup, ""), &path, "schedule", problems);
+    let check = Schedule { time_zone: String::new(), ..backup.schedule_of(DataJob::Check, "") };
+    if !check.cron.is_empty() {
+        schedule(&check, &path, "check.schedule", problems);
+    }
+}
+
+fn conflicts_with_schedule(
+    spec: &ContainersSpec,
+    own: &Schedule,
+    root: &str,
+    problems: &mut Problems,
+) {
+    for (field, is_set, hint) in [
+        ("ports", spec.ports.iter().any(|it| !it.host.is_empty()), "a job receives no connections"),
+        ("routes", !spec.routes.is_empty(), "a job receives no connections"),
+        ("jobs", !spec.jobs.is_empty(), "`jobs` are commands of a service that keeps running"),
+        (
+            "keepContainer",
+            spec.keep_container,
+            "each run has a new container; use a service or `smrctl apply`",
+        ),
+        ("removeWhenDone", spec.remove_when_done, "a schedule is never done"),
+        ("maxConcurrent", spec.max_concurrent.is_some(), "all replicas run at each due time"),
+    ] {
+        if is_set {
+            problems.error(format!("{root}.{field}"), "cannot be combined with `schedule`", hint);
         }
     }
+
+    if spec.restart == RestartPolicy::OnFailure && own.retries == 0 {
+        let hint = "`retries` in `schedule` repeats a failed run";
+        problems.warning(format!("{root}.restart"), "has no effect with `schedule`", hint);
+    }
+}
+
+fn jobs(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     if spec.jobs.len() > MAX_JOBS {
         return problems.error(
             format!("{root}.jobs"),
@@ -83,6 +96,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
             "",
         );
     }
+
     let mut seen = BTreeSet::new();
     for (index, job) in spec.jobs.iter().enumerate() {
         let path = format!("{root}.jobs[{index}]");
@@ -93,6 +107,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
         if job.command.is_empty() {
             problems.error(format!("{path}.command"), "is empty", "");
         }
+
         if job.place == JobPlace::Replica && job.schedule.overlap == Overlap::Replace {
             let message =
                 "cannot be `replace` with `in: replica`, because Docker cannot stop such a command";
