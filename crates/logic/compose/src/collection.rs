@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use indexmap::IndexMap;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_json::Value;
-use smr_model::tree::{Content, Node};
+use smr_model::tree::{Content, Entry, Node};
 
 use crate::{
     location::Located,
@@ -297,82 +297,85 @@ impl Pairs {
             value.value.as_deref().map(|text| (key.as_str(), value.with(text)))
         })
     }
+
+    fn read_list(items: &[Node], reader: &mut Reader<'_>) -> Self {
+        let mut pairs = Self::default();
+        for (index, item) in items.iter().enumerate() {
+            if reader.report.should_stop() || !reader.charge::<(String, String)>(item) {
+                break;
+            }
+            if let Content::Map(_) = item.content {
+                reader.within(&format!("[{index}]"), |reader| {
+                    let hint = "write `- KEY=VALUE`, or `KEY: VALUE` without `-`";
+                    reader.error(item, "mixes list and mapping syntax", hint);
+                });
+                continue;
+            }
+
+            let Some(text) = reader.text(item) else { continue };
+            let (key, value) = match text.split_once('=') {
+                Some((key, value)) => (key, Some(value.to_owned())),
+                None => (text, None),
+            };
+            pairs.put(key.to_owned(), Located { location: reader.location(item.position), value });
+        }
+        pairs
+    }
+
+    fn read_mapping(entries: &[Entry], reader: &mut Reader<'_>) -> Self {
+        let mut pairs = Self::default();
+        for entry in entries {
+            if reader.report.should_stop() || !reader.charge::<(String, String)>(&entry.value) {
+                break;
+            }
+            if entry.value.tag() == Some("!reset") {
+                pairs.1.insert(entry.key.clone());
+                continue;
+            }
+
+            let value = match &entry.value.content {
+                _ if entry.value.is_null() => None,
+                // YAML reads these as booleans, which Compose writes in lower case.
+                Content::Scalar { text, plain: true }
+                    if matches!(text.as_str(), "True" | "TRUE" | "False" | "FALSE") =>
+                {
+                    Some(text.to_lowercase())
+                }
+                Content::Scalar { .. } => {
+                    reader.within(&entry.key, |it| it.text(&entry.value)).map(str::to_owned)
+                }
+                _ => {
+                    reader.within(&entry.key, |reader| {
+                        let found = describe_node(&entry.value);
+                        reader.error(
+                            &entry.value,
+                            &format!("expected a string, found {found}"),
+                            "",
+                        );
+                    });
+                    continue;
+                }
+            };
+            pairs.put(
+                entry.key.clone(),
+                Located { location: reader.location(entry.position), value },
+            );
+        }
+        pairs
+    }
 }
 
 impl Read for Pairs {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
-        let mut pairs = Self::default();
         match &node.content {
-            Content::List(items) => {
-                for (index, item) in items.iter().enumerate() {
-                    if reader.report.should_stop() || !reader.charge::<(String, String)>(item) {
-                        break;
-                    }
-                    if let Content::Map(_) = item.content {
-                        reader.within(&format!("[{index}]"), |reader| {
-                            let hint = "write `- KEY=VALUE`, or `KEY: VALUE` without `-`";
-                            reader.error(item, "mixes list and mapping syntax", hint);
-                        });
-                        continue;
-                    }
-                    let Some(text) = reader.text(item) else { continue };
-                    let (key, value) = match text.split_once('=') {
-                        Some((key, value)) => (key, Some(value.to_owned())),
-                        None => (text, None),
-                    };
-                    pairs.put(
-                        key.to_owned(),
-                        Located { location: reader.location(item.position), value },
-                    );
-                }
-            }
-            Content::Map(entries) => {
-                for entry in entries {
-                    if reader.report.should_stop()
-                        || !reader.charge::<(String, String)>(&entry.value)
-                    {
-                        break;
-                    }
-                    if entry.value.tag() == Some("!reset") {
-                        pairs.1.insert(entry.key.clone());
-                        continue;
-                    }
-                    let value = match &entry.value.content {
-                        _ if entry.value.is_null() => None,
-                        // YAML reads these as booleans, which Compose writes in lower case.
-                        Content::Scalar { text, plain: true }
-                            if matches!(text.as_str(), "True" | "TRUE" | "False" | "FALSE") =>
-                        {
-                            Some(text.to_lowercase())
-                        }
-                        Content::Scalar { .. } => {
-                            reader.within(&entry.key, |it| it.text(&entry.value)).map(str::to_owned)
-                        }
-                        _ => {
-                            reader.within(&entry.key, |reader| {
-                                let found = describe_node(&entry.value);
-                                reader.error(
-                                    &entry.value,
-                                    &format!("expected a string, found {found}"),
-                                    "",
-                                );
-                            });
-                            continue;
-                        }
-                    };
-                    pairs.put(
-                        entry.key.clone(),
-                        Located { location: reader.location(entry.position), value },
-                    );
-                }
-            }
+            Content::List(items) => Some(Self::read_list(items, reader)),
+            Content::Map(entries) => Some(Self::read_mapping(entries, reader)),
             Content::Scalar { .. } => {
                 let hint = "write each `KEY: VALUE` on its own line";
                 reader.error(node, "expected a mapping or a list, found a string", hint);
-                return None;
+                None
             }
         }
-        Some(pairs)
     }
 
     fn merge(mut self, overlay: Self) -> Self {

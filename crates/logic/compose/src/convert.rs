@@ -184,6 +184,7 @@ impl Converter<'_> {
         let mut names: BTreeMap<String, &str> = BTreeMap::new();
         let mut objects = self.networks();
         objects.extend(self.volumes());
+
         let (mut containers, mut steps) = (Vec::new(), BTreeMap::new());
         for (name, service) in &self.project.services.entries {
             if self.report.should_stop() {
@@ -201,6 +202,7 @@ impl Converter<'_> {
                     format!("is too long for a host name, so its object is named `{object}`");
                 self.report.note(&service.location, &format!("services.{name}"), &message, "");
             }
+
             let owner = self.step_owners.get(name).map(|it| service_object_name(&self.group, it));
             // A step would repeat every message about its service.
             if owner.is_some() && self.report.has_errors() {
@@ -216,23 +218,16 @@ impl Converter<'_> {
             let location = service.location.clone();
             containers.push(Object { kind: "containers", name: object, location, spec });
         }
+
         objects.extend(std::mem::take(&mut self.contents.objects));
         self.check_fixed_addresses(containers.iter().chain(&objects));
         self.unsupported_files();
-        let mut declared = BTreeMap::new();
-        for Object { kind, name, location, .. } in &objects {
-            if let Some(other) = declared.insert((*kind, name), location) {
-                let message = format!(
-                    "maps to the object name `{name}`, as does the {kind} at {}:{}",
-                    other.source.name, other.line
-                );
-                self.report.error(location, &format!("{kind}s"), &message, "rename one of them");
-            }
-        }
+        self.check_name_collisions(&objects);
         objects.extend(containers);
         if self.report.should_stop() {
             return Vec::new();
         }
+
         let container_names = self.container_names();
         let services = self.project.services.entries.iter();
         let unprepared: Vec<String> = services
@@ -273,6 +268,19 @@ impl Converter<'_> {
             Definition { kind: object.kind, name: object.name, lines, directories }
         };
         objects.into_iter().map(write).collect()
+    }
+
+    fn check_name_collisions(&mut self, objects: &[Object]) {
+        let mut declared = BTreeMap::new();
+        for Object { kind, name, location, .. } in objects {
+            if let Some(other) = declared.insert((*kind, name), location) {
+                let message = format!(
+                    "maps to the object name `{name}`, as does the {kind} at {}:{}",
+                    other.source.name, other.line
+                );
+                self.report.error(location, &format!("{kind}s"), &message, "rename one of them");
+            }
+        }
     }
 
     /// Returns `container_name` by the name of the object. Only an apply of the Compose file can make use of it.

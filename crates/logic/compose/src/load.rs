@@ -485,6 +485,7 @@ impl<'a> Loader<'a> {
         if self.report.should_stop() {
             return Vec::new();
         }
+
         let name = self.files.name(path);
         let text = match self.text(path) {
             Ok(Some(text)) => text,
@@ -520,6 +521,7 @@ impl<'a> Loader<'a> {
                 return Vec::new();
             }
         };
+
         let outside = |name: &str| {
             variables.get(name).map(str::to_owned).or_else(|| previous.get(name).cloned())
         };

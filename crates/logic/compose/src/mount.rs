@@ -114,17 +114,8 @@ impl Mount {
     fn parse_short(node: &Node, text: &str, reader: &mut Reader<'_>) -> Option<Self> {
         let location = reader.location(node.position);
         let at = |text: &str| Located { location: location.clone(), value: text.to_owned() };
-        // Skip the colon of a Windows drive letter.
-        let drive = text.as_bytes();
-        let skip =
-            usize::from(drive.len() > 2 && drive[0].is_ascii_alphabetic() && drive[1] == b':') * 2;
-        let parts: Vec<&str> = match text[skip..].split_once(':') {
-            Some((_, rest)) => {
-                let source = &text[..text.len() - rest.len() - 1];
-                std::iter::once(source).chain(rest.split(':')).collect()
-            }
-            None => vec![text],
-        };
+
+        let parts = split_short_syntax(text);
         if parts.iter().any(|part| part.is_empty()) || parts.len() > 3 {
             let fault = if parts.len() > 3 { "too many colons" } else { "empty section" };
             reader.error(node, &format!("invalid mount `{text}`: {fault}"), SYNTAX_HINT);
@@ -135,6 +126,7 @@ impl Mount {
             [source, target, ..] => (Some(*source), *target),
             [] => return None,
         };
+
         let mut mount = Self { target: Some(at(&clean_path(target))), ..Self::default() };
         let is_path = source.is_some_and(|source| {
             source.starts_with(['.', '/', '~', '\\']) || source.get(1..2) == Some(":")
@@ -148,6 +140,7 @@ impl Mount {
                 located(MountSource::Name(source.to_owned()))
             }
         });
+
         let mut bind = Bind::default();
         let mut volume = VolumeOptions::default();
         let on = || Some(Located { location: location.clone(), value: true });
@@ -173,6 +166,7 @@ impl Mount {
                 }
             }
         }
+
         if is_path {
             bind.create_host_path = on();
             mount.bind = Some(Located { location: location.clone(), value: bind });
@@ -232,6 +226,21 @@ impl Item for Mount {
 
     fn duplicate_warning(&self) -> Option<String> {
         Some(format!("duplicate mount point `{}`", self.target()))
+    }
+}
+
+/// Splits `SOURCE:TARGET:OPTIONS` at its colons.
+fn split_short_syntax(text: &str) -> Vec<&str> {
+    // Skip the colon of a Windows drive letter.
+    let drive = text.as_bytes();
+    let skip =
+        usize::from(drive.len() > 2 && drive[0].is_ascii_alphabetic() && drive[1] == b':') * 2;
+    match text[skip..].split_once(':') {
+        Some((_, rest)) => {
+            let source = &text[..text.len() - rest.len() - 1];
+            std::iter::once(source).chain(rest.split(':')).collect()
+        }
+        None => vec![text],
     }
 }
 

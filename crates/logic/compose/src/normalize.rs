@@ -1,6 +1,9 @@
 //! Normalization: makes implicit values explicit and drops unused resources.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use smr_model::{field_path, tree::nearest};
 
@@ -37,24 +40,8 @@ pub(crate) fn project(
         secrets: model.secrets.map(|it| it.value).unwrap_or_default(),
         ..Project::default()
     };
-    let objects = project.configs.entries.iter().chain(&project.secrets.entries);
-    for variable in objects.filter_map(|(_, object)| object.environment.as_ref()) {
-        if let Some(value) = variables.get(variable) {
-            project.variables.insert(variable.value.clone(), value.to_owned());
-        }
-    }
-    for service in project.services.entries.values() {
-        let steps = service.pre_start.iter().flat_map(|it| &it.0).flat_map(|it| &it.environment);
-        let hooks = service.post_start.iter().chain(&service.pre_stop).flat_map(|it| &it.0);
-        let steps = steps.chain(hooks.flat_map(|it| &it.environment));
-        let pairs = steps.chain(service.build.iter().flat_map(|it| &it.args)).flat_map(|it| &it.0);
-        for (name, _) in pairs.filter(|(_, it)| it.is_none()) {
-            if let Some(value) = variables.get(name) {
-                project.variables.entry(name.clone()).or_insert_with(|| value.to_owned());
-            }
-        }
-    }
-    project.variables.extend(variables.get("HOME").map(|it| ("HOME".to_owned(), it.to_owned())));
+    record_variables(&mut project, variables);
+
     let mut inactive = take_inactive(&mut project.services, profiles);
     let group = object_name(&project.name);
     project.inactive = inactive.names().map(|name| service_object_name(&group, name)).collect();
@@ -69,8 +56,45 @@ pub(crate) fn project(
             });
         }
     }
+
     let name = project.name.clone();
     assign_names(&name, &mut project, &mut loader.report);
+    add_default_network(&name, &mut project);
+    check::all(&project, &inactive, &mut loader.report);
+
+    inactive.entries.retain(|_, service| service.build.is_some());
+    inactive.entries.values_mut().for_each(apply_defaults);
+    project.inactive_builds = inactive;
+    remove_unused(&mut project);
+    project
+}
+
+/// Copies the variables that the conversion needs into the project.
+fn record_variables(project: &mut Project, variables: &Variables) {
+    let objects = project.configs.entries.iter().chain(&project.secrets.entries);
+    for variable in objects.filter_map(|(_, object)| object.environment.as_ref()) {
+        if let Some(value) = variables.get(variable) {
+            project.variables.insert(variable.value.clone(), value.to_owned());
+        }
+    }
+
+    for service in project.services.entries.values() {
+        let steps = service.pre_start.iter().flat_map(|it| &it.0).flat_map(|it| &it.environment);
+        let hooks = service.post_start.iter().chain(&service.pre_stop).flat_map(|it| &it.0);
+        let steps = steps.chain(hooks.flat_map(|it| &it.environment));
+        let pairs = steps.chain(service.build.iter().flat_map(|it| &it.args)).flat_map(|it| &it.0);
+        for (name, _) in pairs.filter(|(_, it)| it.is_none()) {
+            if let Some(value) = variables.get(name) {
+                project.variables.entry(name.clone()).or_insert_with(|| value.to_owned());
+            }
+        }
+    }
+
+    project.variables.extend(variables.get("HOME").map(|it| ("HOME".to_owned(), it.to_owned())));
+}
+
+/// Declares the network `default` if a service uses it and no file declares it.
+fn add_default_network(name: &str, project: &mut Project) {
     if project.networks.get("default").is_none()
         && let Some((_, service)) = project.services.entries.iter().find(|(_, service)| {
             service.networks.as_ref().is_some_and(|it| it.get("default").is_some())
@@ -83,13 +107,6 @@ pub(crate) fn project(
             service.with(Network { name: network_name, ipam, ..Network::default() }),
         );
     }
-    check::all(&project, &inactive, &mut loader.report);
-
-    inactive.entries.retain(|_, service| service.build.is_some());
-    inactive.entries.values_mut().for_each(apply_defaults);
-    project.inactive_builds = inactive;
-    remove_unused(&mut project);
-    project
 }
 
 /// Removes and returns the services whose profiles are all inactive.
@@ -116,7 +133,7 @@ fn resolve_environment(
     loader: &mut Loader<'_>,
 ) {
     let mut pairs = Pairs::default();
-    let mut before = std::collections::BTreeMap::new();
+    let mut before = BTreeMap::new();
     // Values in the files may reference `environment`; project variables take precedence.
     let own = service
         .environment
@@ -138,6 +155,7 @@ fn resolve_environment(
             pairs.put(key, file.with(Some(value)));
         }
     }
+
     let own = service.environment.take();
     let location =
         own.as_ref().map_or_else(|| service.location.clone(), |own| own.location.clone());
@@ -162,13 +180,29 @@ fn resolve_environment(
     if !pairs.0.is_empty() {
         service.environment = Some(Located { location, value: pairs });
     }
+
+    resolve_labels(service, variables, &before, loader);
+}
+
+/// `from_env_files` has the values of the service's `env_file`, which label files may reference.
+fn resolve_labels(
+    service: &mut Located<Service>,
+    variables: &Variables,
+    from_env_files: &BTreeMap<String, String>,
+    loader: &mut Loader<'_>,
+) {
     let files = service.label_file.take().map(|it| it.value.0).unwrap_or_default();
     if !files.is_empty() {
         let own = service.labels.take();
         let mut labels = crate::collection::Labels::default();
         for file in &files {
-            let read =
-                loader.env_file(&file.0.path, false, variables, &before, Some(&file.location));
+            let read = loader.env_file(
+                &file.0.path,
+                false,
+                variables,
+                from_env_files,
+                Some(&file.location),
+            );
             for (key, value) in read {
                 labels.0.put(key, file.with(Some(value)));
             }

@@ -262,6 +262,7 @@ impl Services {
             !inherited.contains(service)
                 && now.duration_since(self.former[service].0.since) >= period
         };
+
         let plan = range.config.map(|config| {
             let present = self.current.iter();
             let present = present.map(|(service, (it, _))| (service.clone(), it.addresses.clone()));
@@ -278,6 +279,7 @@ impl Services {
                 former: &former.collect(),
             })
         });
+
         let problem = match range.config {
             None => "virtual IPs require the overlay network, which is disabled".to_owned(),
             Some(config) => format!(
@@ -288,6 +290,7 @@ impl Services {
         let ServicePlan { mut addresses, lease, release, .. } = plan.unwrap_or_default();
         let mut changes = ServiceChanges::default();
         changes.txns.extend((!lease.is_empty()).then(|| lease_subnets_txn(&lease)));
+
         let mut records = Vec::new();
         let taken: BTreeSet<_> = addresses.values().flat_map(Addresses::values).copied().collect();
         for (service, networks) in services.iter().filter(|(it, _)| !self.is_unreadable(it)) {
@@ -307,6 +310,7 @@ impl Services {
             let record = ServiceAddresses { addresses, aliases, inherited, successor, problem };
             records.extend(self.store_txn(service, record, now));
         }
+
         let removed = self.current.keys().filter(|service| !services.contains_key(*service));
         records.extend(removed.map(|service| self.release_txn(service, now)));
         changes.count = records.len();
@@ -317,13 +321,9 @@ impl Services {
                 is_expired.then(|| Txn::new().when(key.unchanged(*revision)).then(key.delete()))
             }));
         }
-        changes.txns.extend(records.chunks(MAX_RECORDS_PER_TXN).map(|chunk| {
-            chunk.iter().cloned().fold(Txn::new(), |mut merged, txn| {
-                merged.compares.extend(txn.compares);
-                merged.then.extend(txn.then);
-                merged
-            })
-        }));
+
+        changes.txns.extend(records.chunks(MAX_RECORDS_PER_TXN).map(merge_txns));
+
         // An unreadable record may have addresses in any subnet.
         let may_release = !release.is_empty() && self.unreadable.is_empty();
         changes.txns.extend(may_release.then(|| release_subnets_txn(&release)));
@@ -389,6 +389,14 @@ impl Services {
         let record = FormerServiceAddresses { addresses: reserved, aliases, since: now };
         txn.then(key.put(&record))
     }
+}
+
+fn merge_txns(txns: &[Txn]) -> Txn {
+    txns.iter().cloned().fold(Txn::new(), |mut merged, txn| {
+        merged.compares.extend(txn.compares);
+        merged.then.extend(txn.then);
+        merged
+    })
 }
 
 impl ObjectInfo {

@@ -27,6 +27,7 @@ pub fn find_conflict<'a>(
     if claimants.is_empty() {
         return None;
     }
+
     let specs = || {
         all.iter().filter_map(|(key, it)| match &it.spec {
             Spec::Containers(spec, _) if it.prefix == DEFAULT_PREFIX => Some((key, spec)),
@@ -41,6 +42,7 @@ pub fn find_conflict<'a>(
     }
     let routes: Vec<&Route> = by_host.values().flatten().map(|(_, route)| *route).collect();
     let publisher = specs().find_map(|(key, spec)| Some((key, spec.occupied_http_port()?)));
+
     for (key, spec) in specs().filter(|(key, _)| claimants.contains(key)) {
         if let (Some(port), Some((other, route))) =
             (spec.occupied_http_port(), by_host.values().flatten().next())
@@ -59,6 +61,7 @@ pub fn find_conflict<'a>(
             let hint = "remove that object first, or change its host port, which can be part of the same apply";
             return Some(Conflict { key, path: "spec.routes".to_owned(), message, hint });
         }
+
         for (index, route) in spec.routes.iter().enumerate() {
             let same_host = by_host.get(route.host.as_str()).into_iter().flatten();
             let is_sibling = |other| {
@@ -76,6 +79,16 @@ pub fn find_conflict<'a>(
             }
         }
     }
+
+    find_auth_conflict(claimants, &by_host, &routes)
+}
+
+/// Finds a `forwardAuth` that another object would answer if the auth server's route were removed.
+fn find_auth_conflict<'a>(
+    claimants: &BTreeSet<ObjectKey>,
+    by_host: &BTreeMap<&str, Vec<(&'a ObjectKey, &Route)>>,
+    routes: &[&Route],
+) -> Option<Conflict<'a>> {
     routes.iter().find_map(|guarded| {
         let candidates = guarded.auth_routes(routes.iter().copied());
         let owned =
@@ -86,6 +99,7 @@ pub fn find_conflict<'a>(
         let user =
             by_host[&*guarded.host].iter().filter(|(_, it)| it == guarded).map(|(key, _)| key);
         let key = user.chain([server, other]).find(|it| claimants.contains(it))?;
+
         let message = format!(
             "without the route `{}`, `{}` of `{other}` would answer the `forwardAuth` of `{}`",
             inner.key(),

@@ -52,6 +52,7 @@ pub fn schedules_in_labels<'a>(
     let mut warnings = Vec::new();
     let mut backup = Map::new();
     let mut standby = Map::new();
+
     for (label, text) in labels {
         if let Some(path) = label.strip_prefix(BACKUP) {
             match path.split_once('.') {
@@ -89,9 +90,11 @@ pub fn schedules_in_labels<'a>(
             ));
         }
     }
+
     if schedule.is_empty() && jobs.is_empty() && backup.is_empty() && standby.is_empty() {
         return Ok(LabelledSchedules { warnings, ..LabelledSchedules::default() });
     }
+
     let mut spec = json!({"image": "i", "tag": "t", "jobs": jobs.values().collect::<Vec<_>>()});
     for (field, value) in [("schedule", schedule), ("backup", backup), ("standby", standby)] {
         if !value.is_empty() {
@@ -112,6 +115,7 @@ pub fn schedules_in_labels<'a>(
         let hint = if error.hint.is_empty() { String::new() } else { format!("; {}", error.hint) };
         return Err(format!("the label `{path}`: {}{hint}", error.message));
     }
+
     match parsed.documents.into_iter().next().map(|it| it.definition.spec) {
         Some(Spec::Containers(spec, _)) => Ok(LabelledSchedules {
             schedule: spec.schedule,

@@ -1,6 +1,6 @@
 //! The runs of one job during a decision: overlaps, losses, retries and history.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
@@ -28,6 +28,25 @@ fn end(run: &mut JobRun, state: JobRunState, message: &'static str) {
     run.progress.state = state;
     run.progress.message = message.into();
     run.held = false;
+}
+
+fn record_success(
+    state: &mut JobState,
+    success: &JobRun,
+    replicas: &BTreeSet<u32>,
+    takes_turns: bool,
+) {
+    state.last_success = state.last_success.max(success.progress.finished);
+    if let Some(finished) = success.progress.finished.filter(|_| takes_turns) {
+        state.successes.retain(|(index, _)| *index != success.index && replicas.contains(index));
+        state.successes.push((success.index, finished));
+        state.successes.sort_unstable();
+    }
+
+    // The success of another replica says nothing, unless the failed one is gone.
+    let is_same =
+        |problem: &JobRun| problem.index == success.index || !replicas.contains(&problem.index);
+    state.problem.take_if(|problem| problem.number <= success.number && is_same(problem));
 }
 
 impl<'a> Runs<'a> {
@@ -109,6 +128,7 @@ impl<'a> Runs<'a> {
         // The replicas of a service are not all paused at once, and they share a repository.
         let takes_turns = self.job.is_stranded.is_some();
         let mut is_taken = takes_turns && self.all.values().flatten().any(is_in_progress);
+
         for (index, runs) in &mut self.all {
             if !is_taken
                 && !runs.iter().any(is_in_progress)
@@ -117,12 +137,14 @@ impl<'a> Runs<'a> {
                 next.held = false;
                 is_taken = takes_turns;
             }
+
             let latest = runs.iter().rposition(|run| run.progress.state != Skipped);
             let mut retry = None;
             for (position, run) in runs.iter_mut().enumerate() {
                 if run.settled || run.progress.state.is_active() {
                     continue;
                 }
+
                 let is_repeated = matches!(run.progress.state, Failed | Lost)
                     && !run.cancelled
                     && !state.paused
@@ -141,6 +163,7 @@ impl<'a> Runs<'a> {
                     wake_at = Some(wake_at.map_or(retry_at, |next| next.min(retry_at)));
                     continue;
                 }
+
                 run.settled = true;
                 ended.push(run.clone());
                 if is_repeated {
@@ -163,25 +186,16 @@ impl<'a> Runs<'a> {
                     state.problem = Some(run.clone());
                 }
             }
+
             runs.extend(retry);
             forget_oldest(runs, schedule.history_length(), self.job.replicas.contains(index));
         }
+
         let runs: Vec<JobRun> = self.all.into_values().flatten().collect();
         for success in runs.iter().filter(|run| run.progress.state == Completed) {
-            state.last_success = state.last_success.max(success.progress.finished);
-            if let Some(finished) = success.progress.finished.filter(|_| takes_turns) {
-                state.successes.retain(|(index, _)| {
-                    *index != success.index && self.job.replicas.contains(index)
-                });
-                state.successes.push((success.index, finished));
-                state.successes.sort_unstable();
-            }
-            // The success of another replica says nothing, unless the failed one is gone.
-            let is_same = |problem: &JobRun| {
-                problem.index == success.index || !self.job.replicas.contains(&problem.index)
-            };
-            state.problem.take_if(|problem| problem.number <= success.number && is_same(problem));
+            record_success(&mut state, success, self.job.replicas, takes_turns);
         }
+
         let shown = runs.iter().filter(|run| run.progress.state != Skipped);
         state.last = shown
             .max_by_key(|run| (run.number, run.is_problem(), run.progress.state.is_active()))

@@ -71,6 +71,44 @@ pub fn check_change(
         let len = current.subnet_len();
         reasons.push(format!("it is already `{}` with /{len} subnets", current.network));
     }
+
+    let moves = check_leases(leases, wanted, &mut reasons);
+    check_fixed_ranges(users.fixed, wanted, &mut reasons);
+    if !moves.nodes.is_empty() && !users.containers.is_empty() {
+        reasons.push(format!(
+            "containers would lose their addresses on it: {}; remove them, or remove `cluster` from their `networks`, \
+             and restore them afterwards",
+            truncated_list(users.containers)
+        ));
+    }
+
+    if wanted.enable_ipv6 != current.enable_ipv6 && is_used {
+        reasons.push("IPv6 cannot be enabled or disabled while nodes have leases, because each lease covers both \
+            address families".to_owned());
+    }
+    if wanted.backend.family() != current.backend.family() && is_used {
+        reasons.push(format!(
+            "{} nodes have leases for backend `{}`, which is incompatible with `{}`: stop all nodes and remove their \
+             leases first",
+            leases.len(),
+            current.backend.kind,
+            wanted.backend.kind
+        ));
+    }
+
+    if reasons.is_empty() {
+        Ok(moves)
+    } else {
+        Err(ChangeRejected { network: current.network, reasons })
+    }
+}
+
+/// Returns what moves to other subnets, and adds a reason for each kind of lease that cannot.
+fn check_leases(
+    leases: &Leases,
+    wanted: &NetworkConfig,
+    reasons: &mut Vec<String>,
+) -> ChangeEffects {
     let mut moves = ChangeEffects::default();
     let (mut foreign, mut isolated) = (Vec::new(), BTreeSet::new());
     // A subnet can be inside the range but have the wrong length; its node still has to move.
@@ -83,6 +121,7 @@ pub fn check_change(
             (Some(node), None) => drop(moves.nodes.insert(node)),
         }
     }
+
     if !foreign.is_empty() {
         reasons.push(format!(
             "external peers have subnets outside `{}` and would not be notified ({}): revoke their leases first, and \
@@ -99,7 +138,11 @@ pub fn check_change(
             truncated_list(&isolated)
         ));
     }
-    for fixed in users.fixed {
+    moves
+}
+
+fn check_fixed_ranges(ranges: &[FixedRange], wanted: &NetworkConfig, reasons: &mut Vec<String>) {
+    for fixed in ranges {
         let FixedRange { name, range, is_inside } = fixed;
         if *is_inside && !wanted.network.contains(range) {
             reasons.push(format!(
@@ -115,31 +158,6 @@ pub fn check_change(
                 wanted.network
             ));
         }
-    }
-    if !moves.nodes.is_empty() && !users.containers.is_empty() {
-        reasons.push(format!(
-            "containers would lose their addresses on it: {}; remove them, or remove `cluster` from their `networks`, \
-             and restore them afterwards",
-            truncated_list(users.containers)
-        ));
-    }
-    if wanted.enable_ipv6 != current.enable_ipv6 && is_used {
-        reasons.push("IPv6 cannot be enabled or disabled while nodes have leases, because each lease covers both \
-            address families".to_owned());
-    }
-    if wanted.backend.family() != current.backend.family() && is_used {
-        reasons.push(format!(
-            "{} nodes have leases for backend `{}`, which is incompatible with `{}`: stop all nodes and remove their \
-             leases first",
-            leases.len(),
-            current.backend.kind,
-            wanted.backend.kind
-        ));
-    }
-    if reasons.is_empty() {
-        Ok(moves)
-    } else {
-        Err(ChangeRejected { network: current.network, reasons })
     }
 }
 

@@ -147,6 +147,7 @@ impl NetworkConfig {
                 format!("is too small to lease from: `{network}` should be /28 or larger"),
             );
         }
+
         let len = self.subnet_len();
         if len <= network.prefix_len() || len > 30 {
             let from = network.prefix_len() + 1;
@@ -155,6 +156,7 @@ impl NetworkConfig {
                 format!("is {len}, but must be between {from} and 30 for `{network}`"),
             );
         }
+
         let size = self.subnet_size();
         for (field, bound) in [("SubnetMin", self.subnet_min), ("SubnetMax", self.subnet_max)] {
             let Some(bound) = bound else { continue };
@@ -177,6 +179,7 @@ impl NetworkConfig {
                 ),
             );
         }
+
         if self.enable_ipv6 {
             let Some(network) = self.ipv6_network else {
                 return invalid(

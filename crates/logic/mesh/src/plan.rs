@@ -168,6 +168,7 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
     let mut peers: BTreeMap<PublicKey, (SubnetKey, Peer)> = BTreeMap::new();
     let mut by_node: BTreeMap<u64, PublicKey> = BTreeMap::new();
     let mut subnets: Vec<(SubnetKey, u64)> = Vec::new();
+
     let own_keys: BTreeSet<PublicKey> = leases
         .iter()
         .filter(|(_, lease)| lease.node() == Some(view.me))
@@ -196,25 +197,20 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
             problems.push(Problem::SameKey(subnet, own));
             continue;
         }
+
         let (first, peer) = peers.entry(key).or_insert_with(|| {
             let endpoint = Some(choose_endpoint(view, &nodes, lease));
             let preshared = view.config.backend.psk.clone();
-            (
-                subnet,
-                Peer {
-                    endpoint,
-                    allowed_ips: Vec::new(),
-                    keepalive: Some(keepalive),
-                    node,
-                    preshared,
-                    max_packet: lease
-                        .backend_data
-                        .max_packet
-                        .into_iter()
-                        .chain(own_max_packet)
-                        .min(),
-                },
-            )
+            let max_packet = lease.backend_data.max_packet.into_iter().chain(own_max_packet).min();
+            let peer = Peer {
+                endpoint,
+                allowed_ips: Vec::new(),
+                keepalive: Some(keepalive),
+                node,
+                preshared,
+                max_packet,
+            };
+            (subnet, peer)
         });
         if peer.node != node {
             problems.push(Problem::SameKey(subnet, *first));
@@ -228,6 +224,7 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
             }
         }
     }
+
     let nodes: BTreeSet<u64> = by_node.keys().copied().chain([view.me]).collect();
     let hops = hops(view, view.me, &nodes);
     let mut unreachable = BTreeSet::new();
@@ -242,6 +239,7 @@ pub fn plan(view: &PlanInput<'_>) -> Plan {
             peer.allowed_ips.extend(subnet.networks());
         }
     }
+
     problems.extend(unreachable.into_iter().map(Problem::Unreachable));
     problems.sort();
     let mut peers: BTreeMap<PublicKey, Peer> =

@@ -317,6 +317,7 @@ impl Plan<'_> {
                 ),
             });
         }
+
         let own = data.series.get(&self.series_owner(replica)?);
         let known = self.read(&LOCATIONS.key(replica))?.unwrap_or_default();
         let mut options = String::new();
@@ -343,6 +344,7 @@ impl Plan<'_> {
         } else if data.has_backup {
             ways.push(format!("It has backups: `smrctl volume restore {name}{options}`."));
         }
+
         if ways.is_empty() {
             return Ok(None);
         }

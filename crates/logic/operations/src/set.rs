@@ -79,6 +79,7 @@ pub(crate) fn data_set(
                 .any(|it| candidate(key).is_some_and(|user| is_mounted_by(it, &user.definition)))
         })
     };
+
     let no_record = ReplicaVolumes::default();
     let load = |key: &ReplicaKey| {
         let replica = candidate(key)?;
@@ -93,9 +94,11 @@ pub(crate) fn data_set(
         }
         Some(Pinned { replica, pins })
     };
+
     let Some(first) = load(replica) else { return Ok(None) };
     let newest = first.pins.iter().map(|(volume, _)| volume).max_by_key(|it| it.since);
     let Some(node) = newest.map(|it| it.node) else { return Ok(None) };
+
     let mut members = vec![first];
     let mut seen = BTreeSet::from([replica]);
     members.extend(extras.readers.iter().filter(|key| seen.insert(key)).filter_map(load));
@@ -124,6 +127,7 @@ pub(crate) fn data_set(
         }
         next += 1;
     }
+
     members.sort_by_key(|Pinned { replica, pins }| {
         (pins.is_empty(), replica.standby().is_none(), replica.member.key.clone())
     });

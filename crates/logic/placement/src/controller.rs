@@ -525,6 +525,7 @@ impl Controller {
             Row::Unreadable(_) => return,
             row => row.readable(),
         };
+
         let name = (replica.group, replica.name);
         let object = self.objects.entry(name.clone()).or_default();
         let statuses = object.statuses.entry(replica.index).or_default();
@@ -537,28 +538,25 @@ impl Controller {
         if new.as_ref().is_some_and(|observed| observed.has_started) {
             self.start_failures.forget(&name, |index| index == replica.index);
         }
+
         let had_container = before.as_ref().is_some_and(|observed| observed.has_container);
         let has_container = new.as_ref().is_some_and(|observed| observed.has_container);
         let changed = before != new;
-        let finished =
-            |observed: Option<&ObservedStatus>| observed.is_some_and(ObservedStatus::is_done);
-        let is_idle = |observed: Option<&ObservedStatus>| observed.is_some_and(|it| it.is_idle);
-        let done_changed = finished(before.as_ref()) != finished(new.as_ref())
-            || is_idle(before.as_ref()) != is_idle(new.as_ref());
-        let is_stopped = |it: Option<&ObservedStatus>| {
-            it.is_some_and(|it| it.kept == Some(KeptContainer::Stopped))
+        let differs = |flag: fn(&ObservedStatus) -> bool| {
+            before.as_ref().is_some_and(flag) != new.as_ref().is_some_and(flag)
         };
-        let kept_changed = is_stopped(before.as_ref()) != is_stopped(new.as_ref());
-        let is_wrong = |it: Option<&ObservedStatus>| it.is_some_and(|it| it.is_wrong_platform);
-        let fails = |it: Option<&ObservedStatus>| it.is_some_and(|it| it.cannot_start);
-        let start_changed = fails(before.as_ref()) != fails(new.as_ref());
-        let platform_changed = is_wrong(before.as_ref()) != is_wrong(new.as_ref());
+        let done_changed = differs(ObservedStatus::is_done) || differs(|it| it.is_idle);
+        let kept_changed = differs(|it| it.kept == Some(KeptContainer::Stopped));
+        let start_changed = differs(|it| it.cannot_start);
+        let platform_changed = differs(|it| it.is_wrong_platform);
+
         if let Some(new) = new {
             statuses.insert(node, new);
         }
         if statuses.is_empty() {
             object.statuses.remove(&replica.index);
         }
+
         let is_pinned = object.current().is_some_and(|current| current.is_pinned);
         if done_changed
             || kept_changed

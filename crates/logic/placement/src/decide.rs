@@ -248,6 +248,7 @@ impl Controller {
                 .filter(|it| *it != platforms)
                 .map(<[_]>::to_vec)
         };
+
         let mut replicas = Vec::with_capacity(object.assignments.len());
         for (index, (assignment, _)) in &object.assignments {
             if assignment.uid != current.uid {
@@ -257,6 +258,7 @@ impl Controller {
             let is_current = generation == current.generation;
             let old_request = (!is_current).then(|| object.request(generation).unwrap_or_default());
             let idle_request = assignment.node.and_then(|node| object.idle_request(*index, node));
+
             let gained = results.gained.remove(index);
             // If the new volumes are on another node, the replica must move rather than create
             // duplicates.
@@ -268,6 +270,7 @@ impl Controller {
             };
             let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } =
                 results.record(*index, volumes);
+
             let status = object.assigned_status(*index);
             let failing_on = assignment.node.filter(|it| object.cannot_start(*index, *it));
             let is_node_to_blame =
@@ -295,6 +298,7 @@ impl Controller {
                 failed_on: failed_on.unwrap_or_default(),
             });
         }
+
         // Replicas without an assignment are new, but may have existing data.
         let is_assigned =
             |index| object.assignments.get(&index).is_some_and(|(it, _)| it.uid == current.uid);
@@ -309,6 +313,7 @@ impl Controller {
         if has_volumes(new) || has_volumes(current.generation) {
             other_indexes.extend(current.indexes(&self.nodes));
         }
+
         for index in other_indexes.into_iter().filter(|index| !is_assigned(*index)) {
             let generation = assign.get(&index).copied().unwrap_or(new);
             let volumes = if current.wants(index) {
@@ -330,12 +335,14 @@ impl Controller {
                 });
             }
         }
+
         results.unused.retain(|_, volumes| !volumes.is_empty());
         if !results.unused.is_empty() || replicas.iter().any(|it| !it.creates_volumes.is_empty()) {
             self.objects_creating_volumes.insert(name.clone());
         } else {
             self.objects_creating_volumes.remove(name);
         }
+
         if let Some(workload) = current.workload(first) {
             let blocked = self.port_conflicts.nodes(name);
             let delay = object
@@ -352,6 +359,7 @@ impl Controller {
                 current.backup_target().filter(|it| !self.targets_for_workers.contains(it));
             self.scheduler.set_workload(workload.withholding(target));
         }
+
         if results.searches.is_empty() {
             self.searching.remove(name);
         } else {
@@ -534,6 +542,7 @@ impl Controller {
         let Some(object) = self.objects.get_mut(name) else { return };
         let DesiredState::Present(current) = &object.desired else { return };
         let (uid, revision) = (current.uid.clone(), current.revision);
+
         let mut writes = 0;
         let started = object.started_generations();
         let mut indexes: BTreeSet<u32> = object.assignments.keys().copied().collect();
@@ -554,6 +563,7 @@ impl Controller {
                 }
                 continue;
             };
+
             let previous = before.map(|(it, _)| it).filter(|it| it.uid == uid);
             let kept = previous
                 .filter(|it| it.node == decision.node() || !object.has_failed_release(index));
@@ -579,6 +589,7 @@ impl Controller {
             if previous == Some(&after) {
                 continue;
             }
+
             let is_same = |one: u64, other: u64| {
                 let is_current =
                     |it: u64| it == current.generation || is_same_as_current(&object.previous, it);
@@ -588,6 +599,7 @@ impl Controller {
                 it.node == after.node && is_same(it.generation, after.generation)
             });
             let after = if is_unchanged { after } else { Assignment { since: now, ..after } };
+
             if let Some(from) = previous.and_then(|it| it.node)
                 && let Some(to) = after.node
                 && from != to
@@ -605,10 +617,12 @@ impl Controller {
                 let key = ObjectKey::new(Kind::Containers, &name.0, replica.generated_name());
                 batch.event(&name.0, &name.1, event(&self.name, now, "assigned", key, message));
             }
+
             batch.put(&replica, &after, stored_at);
             object.written.insert(index, Some(after));
             writes += 1;
         }
+
         if writes > 0 {
             batch.require(&ObjectKey::new(Kind::Containers, &name.0, &name.1), revision);
         }

@@ -73,29 +73,12 @@ pub fn garbage<E>(
     let keys = |query: RangeQuery| Ok::<_, E>(read(&query.keys_only())?.kvs);
     let exists = |query: RangeQuery| Ok::<_, E>(!keys(query)?.is_empty());
     let is_stored = |object: &ObjectKey| exists(OBJECTS.key(object).query());
+
     let mut removals = Vec::new();
     if !nodes.removed.is_empty() {
-        for table in [HEALTH.view(), NODE_SETTINGS.view(), NODES.view(), INSTANCES, VOLUMES.view()]
-        {
-            let ids = table.keys(&keys(table.query())?).into_iter();
-            let removed = ids.filter(|id| nodes.removed.contains(id));
-            removals.extend(removed.map(|id| Removal::of_node(id, &table.key(id))));
-        }
-        for (replica, id) in STATUSES.keys(&keys(STATUSES.query())?) {
-            if nodes.removed.contains(&id) && !has_ended(&replica, id) {
-                removals.push(Removal::of_node(id, &STATUSES.key((replica, id))));
-            }
-        }
-        // Nobody overwrites the events of a removed node, but the last ones may explain its removal.
-        // All removed nodes therefore share the size of one ring.
-        let mut slots = Vec::new();
-        for &id in &nodes.removed {
-            slots.extend(keys(EVENTS.under(id).query())?);
-        }
-        slots.sort_by_key(|kv| Reverse(kv.mod_revision));
-        let oldest = EVENTS.keys(slots.get(EVENT_SLOTS as usize..).unwrap_or_default()).into_iter();
-        removals.extend(oldest.map(|(id, slot)| Removal::of_node(id, &EVENTS.key((id, slot)))));
+        removals.extend(rows_of_removed_nodes(nodes, &read, has_ended)?);
     }
+
     let (mut deleted, mut last) = (BTreeSet::new(), None::<ObjectKey>);
     for (object, _) in HISTORY.keys(&keys(HISTORY.query())?) {
         // The last version of a deleted secret, configuration or resource is kept for the replicas
@@ -111,6 +94,7 @@ pub fn garbage<E>(
         compare: OBJECTS.key(&object).absent(),
         op: HISTORY.under(&object).delete(),
     }));
+
     // Restart tokens of replicas that no longer exist.
     for kv in &keys(RESTARTS.query())? {
         let Some(replica) = RESTARTS.key_of(kv) else { continue };
@@ -118,6 +102,7 @@ pub fn garbage<E>(
             removals.push(Removal::unchanged(&RESTARTS.key(replica), kv.mod_revision));
         }
     }
+
     // Holds that wait only for deleted objects. The held object may not be stored yet.
     for (held, hold, revision) in HOLDS.readable(&read(&HOLDS.query())?.kvs) {
         let mut is_needed = false;
@@ -129,6 +114,7 @@ pub fn garbage<E>(
             removals.push(Removal::unchanged(&HOLDS.key(held), revision));
         }
     }
+
     let locations = read(&LOCATIONS.matching(Some(docker_names::GROUP), None).query())?.kvs;
     let mut of_deleted = Vec::new();
     for (replica, record, revision) in LOCATIONS.readable(&locations) {
@@ -139,13 +125,45 @@ pub fn garbage<E>(
         }
     }
     removals.extend(redundant_locations(of_deleted));
+
     removals.extend(unlocated_data(&read)?);
     removals.extend(releases_of_removed_projects(&read, now)?);
+
     for (id, token, revision) in TOKENS.view::<Token>().readable(&read(&TOKENS.query())?.kvs) {
         if now.duration_since(token.expires) > EXPIRED_TOKEN_RETENTION {
             removals.push(Removal::unchanged(&TOKENS.key(id), revision));
         }
     }
+    Ok(removals)
+}
+
+fn rows_of_removed_nodes<E>(
+    nodes: &Nodes,
+    read: impl Fn(&RangeQuery) -> Result<RangeOutcome, E>,
+    has_ended: impl Fn(&ReplicaKey, u64) -> bool,
+) -> Result<Vec<Removal>, E> {
+    let keys = |query: RangeQuery| Ok::<_, E>(read(&query.keys_only())?.kvs);
+    let mut removals = Vec::new();
+    for table in [HEALTH.view(), NODE_SETTINGS.view(), NODES.view(), INSTANCES, VOLUMES.view()] {
+        let ids = table.keys(&keys(table.query())?).into_iter();
+        let removed = ids.filter(|id| nodes.removed.contains(id));
+        removals.extend(removed.map(|id| Removal::of_node(id, &table.key(id))));
+    }
+    for (replica, id) in STATUSES.keys(&keys(STATUSES.query())?) {
+        if nodes.removed.contains(&id) && !has_ended(&replica, id) {
+            removals.push(Removal::of_node(id, &STATUSES.key((replica, id))));
+        }
+    }
+
+    // Nobody overwrites the events of a removed node, but the last ones may explain its removal.
+    // All removed nodes therefore share the size of one ring.
+    let mut slots = Vec::new();
+    for &id in &nodes.removed {
+        slots.extend(keys(EVENTS.under(id).query())?);
+    }
+    slots.sort_by_key(|kv| Reverse(kv.mod_revision));
+    let oldest = EVENTS.keys(slots.get(EVENT_SLOTS as usize..).unwrap_or_default()).into_iter();
+    removals.extend(oldest.map(|(id, slot)| Removal::of_node(id, &EVENTS.key((id, slot)))));
     Ok(removals)
 }
 

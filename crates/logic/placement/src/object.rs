@@ -491,26 +491,17 @@ impl ObservedStatus {
             None if is_initial_load => status.since.min(now),
             None => now,
         };
+
         let reason = status.reason.as_ref().filter(|_| state.is_attempt_outcome());
         let reason = reason.map(|reason| reason.message.clone());
         let (generation, ready) = (status.generation, status.ready);
         let rollout = RolloutReplicaStatus { generation, state, since, ready, reason };
+
         // While the engine is unreachable, the status has no engine state but keeps the id.
         let has_container = status.engine_state.is_some() || !status.container_id.is_empty();
         let has_ended = status.exit_code.is_some() || status.state == ReplicaState::Failed;
         let is_idle = status.state.is_inactive() && has_ended;
-        let refusal = status.reason.as_ref().filter(|reason| {
-            matches!(
-                (state, &reason.code),
-                (
-                    ReplicaState::DaemonFailure,
-                    ReasonCode::EngineRefused
-                        | ReasonCode::EmptyStart
-                        | ReasonCode::ImagePullFailed
-                        | ReasonCode::ImageMissing
-                ) | (ReplicaState::DependsFailed, ReasonCode::DependencyFailed)
-            )
-        });
+        let refusal = status.reason.as_ref().filter(|reason| is_refusal(state, reason));
         Self {
             rollout,
             entered: status.since,
@@ -557,6 +548,20 @@ impl ObservedStatus {
     pub(crate) fn is_done(&self) -> bool {
         self.is_at_rest
     }
+}
+
+/// Returns whether the engine or a failed dependency has prevented the start.
+fn is_refusal(state: ReplicaState, reason: &Reason) -> bool {
+    matches!(
+        (state, &reason.code),
+        (
+            ReplicaState::DaemonFailure,
+            ReasonCode::EngineRefused
+                | ReasonCode::EmptyStart
+                | ReasonCode::ImagePullFailed
+                | ReasonCode::ImageMissing
+        ) | (ReplicaState::DependsFailed, ReasonCode::DependencyFailed)
+    )
 }
 
 fn describe_failure(status: &ReplicaStatus) -> String {

@@ -437,6 +437,7 @@ impl RolloutPass<'_> {
     fn advance(&mut self) {
         let target = self.target();
         let changed = self.changed();
+
         let (mut waiting, mut monitored) = (0, 0);
         let (mut settled_at, mut stuck) = (None, Vec::new());
         for (index, at, verdict) in &changed {
@@ -470,23 +471,18 @@ impl RolloutPass<'_> {
                 Verdict::Skipped => {}
             }
         }
+
         let outdated = self.input.replicas.keys().copied();
         let outdated: Vec<u32> =
             outdated.filter(|index| self.generation(*index) != target).collect();
         // Every replica has the target generation. Finish once none is pending or being monitored.
         if outdated.is_empty() {
-            // Completing a release that never started would leave lost replicas none to fail over
-            // with, and an orphan no way back.
-            let is_proven = match self.input.takeover {
-                Some(verdict) => verdict.state.is_up(),
-                None => self.input.has_started || !self.has_lost_all_nodes(),
-            };
-            let may_end = self.is_backwards() || is_proven;
-            if waiting + monitored == 0 && may_end {
+            if self.may_finish() && waiting + monitored == 0 {
                 self.finish();
             }
             return;
         }
+
         let mut budget = usize::MAX;
         if let Some(canary) = canary(self.input.policy)
             && !self.record.promoted
@@ -503,12 +499,14 @@ impl RolloutPass<'_> {
                 return;
             }
         }
+
         let is_serving = |index: &u32| {
             let replica = &self.input.replicas[index];
             let status = self.input.status(replica, replica.generation);
             replica.reachable && status.is_some_and(|status| status.ready)
         };
         let (ready, unready): (Vec<u32>, Vec<u32>) = outdated.into_iter().partition(is_serving);
+
         // These replicas serve no traffic, so `parallelism` does not limit their update.
         // They keep their release, however, until the new one has a container: its image may not exist.
         // Readiness would be too much to ask, because it can depend on these peers.
@@ -525,6 +523,7 @@ impl RolloutPass<'_> {
             waiting += usize::from(self.input.replicas[&index].reachable);
             self.change(index, target);
         }
+
         let slots = match self.input.policy.parallelism.unwrap_or(1) {
             0 => usize::MAX,
             count => (count as usize).saturating_sub(waiting + stuck.len()),
@@ -537,12 +536,14 @@ impl RolloutPass<'_> {
             self.enter(RolloutState::Paused, message);
             return;
         }
+
         // Without a check, a release that crashes at its start is ready for a moment, and would reach
         // further replicas before its first exit is reported.
         let has_survivor = changed.iter().any(|it| matches!(it.2, Verdict::Healthy(_)));
         if self.input.is_unchecked && !self.is_backwards() && monitored > 0 && !has_survivor {
             return;
         }
+
         // Wait for the configured delay between batches.
         let pause = self.input.policy.delay.map_or(Duration::ZERO, |delay| delay.0);
         if let Some(settled_at) = settled_at
@@ -553,9 +554,20 @@ impl RolloutPass<'_> {
             self.wake(Some(after(settled_at, pause)));
             return;
         }
+
         for index in ready.into_iter().take(slots.min(budget)) {
             self.change(index, target);
         }
+    }
+
+    fn may_finish(&self) -> bool {
+        // Completing a release that never started would leave lost replicas none to fail over
+        // with, and an orphan no way back.
+        let is_proven = match self.input.takeover {
+            Some(verdict) => verdict.state.is_up(),
+            None => self.input.has_started || !self.has_lost_all_nodes(),
+        };
+        self.is_backwards() || is_proven
     }
 
     /// Returns whether the nodes of all replicas are down.

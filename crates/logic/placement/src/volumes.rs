@@ -252,6 +252,7 @@ impl VolumeDirectory {
         if has_per_node_volumes(spec) {
             return placement;
         }
+
         let named = self.named(it.key, it.definition);
         if let Some(node) = it.node {
             // The replica is about to use its unrecorded volumes here, so other replicas that would
@@ -272,6 +273,7 @@ impl VolumeDirectory {
             }
             return placement;
         }
+
         let names: Vec<String> = named.iter().map(|volume| volume.source.clone()).collect();
         // A different set of volumes starts a new search.
         let search = match it.search.filter(|search| search.volumes == names) {
@@ -279,6 +281,7 @@ impl VolumeDirectory {
             None => VolumeSearch { since: now, revision, volumes: names },
         };
         let is_published = it.search == Some(&search);
+
         let is_per_node = |volume: &NamedVolume| is_per_node(spec, volume);
         let mut locations: BTreeMap<u64, &str> = BTreeMap::new();
         locations.extend(it.pinned_to.map(|node| (node, "")));
@@ -316,21 +319,15 @@ impl VolumeDirectory {
                 }
             }
         }
+
         let mut all = locations.iter();
-        if let (None, Some((first_node, first)), Some((second_node, second))) =
+        if let (None, Some((&first_node, &first)), Some((&second_node, &second))) =
             (&placement.blocked_reason, all.next(), all.next())
         {
-            let describe = |volume: &str, node: u64| match volume {
-                "" => format!("other data on {}", name(nodes, node)),
-                volume => format!("`{volume}` on {}", name(nodes, node)),
-            };
-            let message = format!(
-                "its volumes are on different nodes: {}, {}; copy one to the other node and remove the original",
-                describe(first, *first_node),
-                describe(second, *second_node)
-            );
-            placement.blocked_reason = Some(Reason::new(ReasonCode::VolumeUnclear, message));
+            let reason = split_volumes_reason((first_node, first), (second_node, second), nodes);
+            placement.blocked_reason = Some(reason);
         }
+
         if placement.blocked_reason.is_some() {
             placement.data_on = None;
             placement.creates_volumes.clear();
@@ -473,6 +470,20 @@ impl VolumeDirectory {
 fn is_per_node(spec: &ContainersSpec, volume: &NamedVolume) -> bool {
     let is_spread = spec.placement.is_some() && spec.replica_count() > 1;
     is_spread && !volume.is_shared && !volume.is_per_replica
+}
+
+/// Explains that a replica has data on two nodes. An empty volume name stands for its other data.
+fn split_volumes_reason(first: (u64, &str), second: (u64, &str), nodes: &[VolumeNode]) -> Reason {
+    let describe = |(node, volume): (u64, &str)| match volume {
+        "" => format!("other data on {}", name(nodes, node)),
+        volume => format!("`{volume}` on {}", name(nodes, node)),
+    };
+    let message = format!(
+        "its volumes are on different nodes: {}, {}; copy one to the other node and remove the original",
+        describe(first),
+        describe(second)
+    );
+    Reason::new(ReasonCode::VolumeUnclear, message)
 }
 
 fn location_from(nodes: Vec<u64>) -> VolumeLocation {

@@ -141,21 +141,9 @@ impl Planner<'_> {
             return self.plan_removal();
         };
         self.replica.memory.checked_volumes.clear();
+
         if let Some((kind, hash)) = &self.replica.busy {
-            let can_respond =
-                |main: &ObservedContainer| main.is_running() && main.state != EngineState::Paused;
-            let probe_is_moot = matches!(kind, ActionKind::Readiness | ActionKind::Liveness)
-                && !self.replica.main.as_ref().is_some_and(can_respond);
-            let stale = probe_is_moot
-                || desired.lost_namespace.is_some()
-                || self.replica.must_stop()
-                || self.replica.is_suspended()
-                || match &desired.kept {
-                    Some(kept) => self.probe_delays_kept(&desired, kept),
-                    None => desired.restart_token != self.replica.status.restart_token,
-                }
-                || desired.target.as_ref().is_ok_and(|t| t.main_hash != *hash);
-            self.plan.cancel = stale && kind.is_cancellable();
+            self.plan.cancel = self.is_action_stale(&desired, *kind, hash) && kind.is_cancellable();
             if *kind == ActionKind::RemoveOld
                 && let Ok(target) = &desired.target
             {
@@ -163,12 +151,14 @@ impl Planner<'_> {
             }
             return;
         }
+
         if self.engine_is_down() {
             return;
         }
         if self.replica.is_suspended() && !self.replica.must_stop() {
             return self.suspend(&desired);
         }
+
         match (&desired.kept, &desired.target) {
             (Some(kept), _) => return self.decide_kept(&desired, kept),
             // The definition is unknown, and the container may have to be kept.
@@ -184,6 +174,7 @@ impl Planner<'_> {
         if self.clear_stopped_container() {
             return;
         }
+
         self.show_problem();
         if desired.restart_token != self.replica.status.restart_token {
             self.reset_backoff_once(&format!("restart {}", desired.restart_token));
@@ -193,10 +184,28 @@ impl Planner<'_> {
             }
             self.restart_done(&desired.restart_token);
         }
+
         match &desired.target {
             Ok(target) => self.converge(&desired, target),
             Err(reason) => self.without_target(reason),
         }
+    }
+
+    /// Returns whether the action in progress, started for the target `hash`, is no longer wanted.
+    fn is_action_stale(&self, desired: &DesiredReplica, kind: ActionKind, hash: &str) -> bool {
+        let can_respond =
+            |main: &ObservedContainer| main.is_running() && main.state != EngineState::Paused;
+        let probe_is_moot = matches!(kind, ActionKind::Readiness | ActionKind::Liveness)
+            && !self.replica.main.as_ref().is_some_and(can_respond);
+        probe_is_moot
+            || desired.lost_namespace.is_some()
+            || self.replica.must_stop()
+            || self.replica.is_suspended()
+            || match &desired.kept {
+                Some(kept) => self.probe_delays_kept(desired, kept),
+                None => desired.restart_token != self.replica.status.restart_token,
+            }
+            || desired.target.as_ref().is_ok_and(|t| t.main_hash != hash)
     }
 
     /// Moves the failure of the last action into the status.
@@ -382,6 +391,7 @@ impl Planner<'_> {
     ) {
         self.replica.status.image_state = smr_model::ImageState::Pulled;
         self.replica.memory.replacing_hash.clear();
+
         if let Some(reason) = &desired.lost_namespace {
             if !self.waits_for_retry() {
                 self.replica.status.ready = false;
@@ -404,6 +414,7 @@ impl Planner<'_> {
             };
             return self.start_action(stop, &target.main_hash);
         }
+
         self.replica.status.retry_at = None;
         if let Some(reason) = &desired.disconnected {
             // Remember the readiness result, so that no new probe is needed after reconnecting.
@@ -419,37 +430,21 @@ impl Planner<'_> {
             self.replica.status.reason = Some(Reason::new(ReasonCode::Paused, text));
             return;
         }
+
         let ready = self.replica.status.ready
             || (target.rendered.readiness.is_empty() && !self.awaits_image_check(main))
             || self.replica.memory.ready_id.as_deref() == Some(main.id.as_str());
         if !ready {
-            match self.replica.memory.unhealthy.clone().filter(|(id, _)| *id == main.id) {
-                // This state fails a rollout immediately. The container is not killed, because a
-                // database may need a long time to recover.
-                Some((_, reason)) => self.enter(ReplicaState::ReadinessFailed, Some(reason)),
-                None => self.enter(ReplicaState::ReadinessCheck, None),
-            }
-            if let Some(at) = self.replica.memory.check_at.filter(|at| *at > self.now) {
-                return self.wake_at(at);
-            }
-            let probe = Action::Readiness { id: main.id.clone(), target: Arc::clone(target) };
-            return self.start_action(probe, &target.main_hash);
+            return self.check_readiness(target, main);
         }
         if self.waits_for_routes(target, main) || self.waits_for_uptime(target) {
             return;
         }
+
         if !self.replica.status.ready || self.replica.status.state != ReplicaState::Running {
-            if !self.replica.status.ready {
-                self.replica.memory.trusts_image_check = false;
-                self.enter(ReplicaState::ReadinessCheck, None);
-                self.enter(ReplicaState::ReadinessReady, None);
-            }
-            self.replica.status.ready = true;
-            self.replica.memory.failures = 0;
-            self.replica.memory.liveness_failures = 0;
-            self.replica.memory.liveness_at = None;
-            self.enter(ReplicaState::Running, None);
+            self.enter_running();
         }
+
         // Clear a stale reason, such as an earlier template error.
         self.replica.status.reason = self
             .crash_loop_reason()
@@ -461,6 +456,39 @@ impl Planner<'_> {
         if self.claim_while_running(target, main) || self.try_route_ports(target, main) {
             return;
         }
+
+        self.check_liveness(target, main);
+    }
+
+    fn check_readiness(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
+        match self.replica.memory.unhealthy.clone().filter(|(id, _)| *id == main.id) {
+            // This state fails a rollout immediately. The container is not killed, because a
+            // database may need a long time to recover.
+            Some((_, reason)) => self.enter(ReplicaState::ReadinessFailed, Some(reason)),
+            None => self.enter(ReplicaState::ReadinessCheck, None),
+        }
+
+        if let Some(at) = self.replica.memory.check_at.filter(|at| *at > self.now) {
+            return self.wake_at(at);
+        }
+        let probe = Action::Readiness { id: main.id.clone(), target: Arc::clone(target) };
+        self.start_action(probe, &target.main_hash);
+    }
+
+    fn enter_running(&mut self) {
+        if !self.replica.status.ready {
+            self.replica.memory.trusts_image_check = false;
+            self.enter(ReplicaState::ReadinessCheck, None);
+            self.enter(ReplicaState::ReadinessReady, None);
+        }
+        self.replica.status.ready = true;
+        self.replica.memory.failures = 0;
+        self.replica.memory.liveness_failures = 0;
+        self.replica.memory.liveness_at = None;
+        self.enter(ReplicaState::Running, None);
+    }
+
+    fn check_liveness(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {
         let Some(interval) = target.rendered.liveness.iter().map(|p| p.interval).min() else {
             return;
         };
@@ -468,6 +496,7 @@ impl Planner<'_> {
         if due > self.now {
             return self.wake_at(due);
         }
+
         self.replica.memory.liveness_at = None;
         let probe = Action::Liveness { id: main.id.clone(), target: Arc::clone(target) };
         self.start_action(probe, &target.main_hash);

@@ -202,21 +202,8 @@ fn rendered(
     node: &NodeFacts,
     scope: &mut Scope<'_>,
 ) -> Result<Rendered, Reason> {
-    scope.define("spec.configuration", &spec.configuration)?;
-    for name in spec.configuration.keys() {
-        let field = format!("spec.configuration.{name}");
-        scope.mask.borrow_mut().add_input(&field, &scope.variables[name]);
-        scope.confidential.insert(name.clone());
-    }
-    for (i, reference) in spec.configurations.iter().enumerate() {
-        let object = ObjectKey::new(Kind::Configuration, &reference.group, &reference.name);
-        let label = object.short();
-        let Some(Spec::Configuration(data)) = scope.object(object).map(|d| &d.spec) else {
-            let message = format!("spec.configurations[{i}]: object `{label}` does not exist");
-            return Err(Reason::new(ReasonCode::MissingObject, message));
-        };
-        scope.define(&label, &data.data)?;
-    }
+    define_configuration(spec, scope)?;
+
     let mut needs = BTreeSet::new();
     let mut main = container(key, "spec", spec, scope, &mut needs)?;
     main.name = container_name(key, spec);
@@ -228,6 +215,7 @@ fn rendered(
     if node.is_origin {
         main.originals = originals("spec", spec, scope)?;
     }
+
     let (mut init_spec, mut init_auth) = (None, None);
     if let Some(init) = init {
         let mut container = container(key, INIT_PATH, init, scope, &mut needs)?;
@@ -241,6 +229,7 @@ fn rendered(
         init_spec = Some(container);
         init_auth = registry_auth(scope, INIT_PATH, &init.registry_auth)?;
     }
+
     let mut readiness = Vec::new();
     for (i, probe) in spec.readiness.iter().enumerate() {
         readiness.push(rendered_probe(&format!("spec.readiness[{i}]"), probe, scope)?);
@@ -249,6 +238,7 @@ fn rendered(
     for (i, probe) in spec.liveness.iter().enumerate() {
         liveness.push(rendered_probe(&format!("spec.liveness[{i}]"), probe, scope)?);
     }
+
     Ok(Rendered {
         main,
         docker_name: docker_name(definition, spec).to_owned(),
@@ -277,6 +267,27 @@ fn rendered(
     })
 }
 
+/// Defines the template variables from `configuration` and `configurations`.
+fn define_configuration(spec: &ContainersSpec, scope: &mut Scope<'_>) -> Result<(), Reason> {
+    scope.define("spec.configuration", &spec.configuration)?;
+    for name in spec.configuration.keys() {
+        let field = format!("spec.configuration.{name}");
+        scope.mask.borrow_mut().add_input(&field, &scope.variables[name]);
+        scope.confidential.insert(name.clone());
+    }
+
+    for (i, reference) in spec.configurations.iter().enumerate() {
+        let object = ObjectKey::new(Kind::Configuration, &reference.group, &reference.name);
+        let label = object.short();
+        let Some(Spec::Configuration(data)) = scope.object(object).map(|d| &d.spec) else {
+            let message = format!("spec.configurations[{i}]: object `{label}` does not exist");
+            return Err(Reason::new(ReasonCode::MissingObject, message));
+        };
+        scope.define(&label, &data.data)?;
+    }
+    Ok(())
+}
+
 /// Renders one container. `at` is the field path of `spec` in the definition.
 fn container(
     key: &ReplicaKey,
@@ -293,6 +304,7 @@ fn container(
     for (name, value) in spec.labels.iter().filter(|it| it.0 != smr_model::MOVABLE_LABEL) {
         labels.insert(name.clone(), scope.text(&format!("{at}.labels.{name}"), value)?);
     }
+
     let invalid = |what: &str, message: String| {
         Reason::new(ReasonCode::InvalidDefinition, format!("{at}.{what}: {message}"))
     };
@@ -302,6 +314,7 @@ fn container(
     })?;
     let ulimits =
         smr_model::ulimits(&spec.ulimits).map_err(|e| invalid("ulimits", e.to_string()))?;
+
     Ok(EngineSpec {
         name: String::new(),
         image: spec.image_reference(),

@@ -8,8 +8,8 @@ use std::{
 use jiff::Timestamp;
 use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STOPS, service_object};
 use smr_model::{
-    Definition, Event, Kind, ObjectKey, REGISTRIES_GROUP, ReasonCode, ReplicaKey, ReplicaState,
-    ReplicaStatus,
+    Definition, Event, Kind, Mask, ObjectKey, REGISTRIES_GROUP, ReasonCode, ReplicaKey,
+    ReplicaState, ReplicaStatus,
 };
 use smr_reconcile::{
     ActionError, ActionErrorKind, ActionKind, Outcome, Plan, RemoteStatus, needs_relist, plan,
@@ -178,6 +178,7 @@ impl<R: Records> Controller<R> {
             return;
         }
         self.state.revision = revision;
+
         let (mut infrastructure, mut groups) = (false, BTreeSet::new());
         for event in events {
             let change = Change::from(event);
@@ -229,6 +230,7 @@ impl<R: Records> Controller<R> {
                 }
             }
         }
+
         for group in groups {
             self.wake_dependents(&group);
         }
@@ -423,6 +425,7 @@ impl<R: Records> Controller<R> {
         {
             return;
         }
+
         tracing::trace!(target: "smr_agent::visit", replica = %key, "planning");
         let (_, is_new) = self.state.entry(key, now);
         self.state.refresh_desired(records, key);
@@ -430,6 +433,7 @@ impl<R: Records> Controller<R> {
         if is_new && let Some(routes) = self.state.cluster.open_routes.get(key) {
             entry.replica.status.open_routes.clone_from(routes);
         }
+
         let before = RemoteStatus::from_status(&entry.replica.status);
         entry.replica.engine_down.clone_from(&self.engine_down);
         entry.adopt_unpinned();
@@ -441,6 +445,7 @@ impl<R: Records> Controller<R> {
             }
             self.wakeups.extend(wake_at.map(|at| (at, key.clone())));
         }
+
         let created =
             (is_new && is_assigned).then(|| event(key, now, ReplicaState::Created.as_str(), ""));
         let mut events: Vec<Event> = created.into_iter().collect();
@@ -448,6 +453,7 @@ impl<R: Records> Controller<R> {
             let message = reason.map(|reason| reason.message).unwrap_or_default();
             event(key, now, state.as_str(), &message)
         }));
+
         if cancel && self.cancelled.insert(key.clone()) {
             self.commands.push(Command::Cancel(key.clone()));
         }
@@ -455,6 +461,7 @@ impl<R: Records> Controller<R> {
             let affected = self.state.waiting_for_writers.iter().chain(&self.state.followers);
             self.dirty.extend(affected.filter(|it| *it != key).cloned());
         }
+
         if is_removed {
             tracing::info!(target: "smr_agent", replica = %key, "{key} was removed");
             events.push(event(key, now, "deleted", ""));
@@ -465,6 +472,7 @@ impl<R: Records> Controller<R> {
             self.wake_dependents(&key.group);
             return self.commands.push(Command::Report(report));
         }
+
         if let Some(action) = &action {
             if matches!(action, smr_reconcile::Action::Claim { .. }) {
                 entry.claimed_from.clone_from(&entry.replica.locations.volumes);
@@ -478,17 +486,14 @@ impl<R: Records> Controller<R> {
             entry.published_addresses.clone_from(&entry.addresses);
             self.address_changes.insert(key.clone());
         }
+
         let status = &entry.replica.status;
         let after = RemoteStatus::from_status(status);
         let is_transition = is_new || (before.ready, before.state) != (after.ready, after.state);
-        if is_transition
-            && (status.state == ReplicaState::Running || status.state.needs_attention())
-        {
-            let reason = status.reason.as_ref().map_or("", |reason| reason.message.as_str());
-            let reason = entry.mask.own(reason);
-            tracing::info!(target: "smr_agent", replica = %key, state = %status.state, reason,
-                "{key} is {}", status.state);
+        if is_transition {
+            log_transition(key, status, &entry.mask);
         }
+
         let should_report = entry.reported.as_ref() != Some(status) || !events.is_empty();
         if is_new || dependency_view(&before) != dependency_view(&after) {
             self.wake_dependents(&key.group);
@@ -496,6 +501,7 @@ impl<R: Records> Controller<R> {
         if should_report {
             self.report(key, events);
         }
+
         // Queue the action after the report, because a stop waits for that report.
         match action {
             Some(action) => self.commands.push(Command::Run { key: key.clone(), action }),
@@ -561,6 +567,15 @@ impl<R: Records> Controller<R> {
             Report::new(key.clone(), status, Vec::new(), false, &entry.mask)
         };
         entries.map(report).collect()
+    }
+}
+
+fn log_transition(key: &ReplicaKey, status: &ReplicaStatus, mask: &Mask) {
+    if status.state == ReplicaState::Running || status.state.needs_attention() {
+        let reason = status.reason.as_ref().map_or("", |reason| reason.message.as_str());
+        let reason = mask.own(reason);
+        tracing::info!(target: "smr_agent", replica = %key, state = %status.state, reason,
+            "{key} is {}", status.state);
     }
 }
 

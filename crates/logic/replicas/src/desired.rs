@@ -90,6 +90,7 @@ impl<R: Records> NodeState<R> {
         if self.unreadable.contains(&owner) {
             return self.unchanged(key, unreadable_object(&owner));
         }
+
         let uid = self.object(&owner)?.uid.to_owned();
         let assignment = self.cluster.assignments.get(key).filter(|a| a.uid == uid).cloned();
         if let Some(assignment) = &assignment {
@@ -98,6 +99,7 @@ impl<R: Records> NodeState<R> {
         let assigned = assignment
             .as_ref()
             .and_then(|it| R::view(self.version(&owner, &uid, it.generation)?).containers());
+
         let view = ReplicaView {
             me: self.node_id,
             key,
@@ -119,6 +121,7 @@ impl<R: Records> NodeState<R> {
                 }
                 Desired::Present { generation, order, transfer } => (generation, order, transfer),
             };
+
         let depends = assigned.map(|spec| spec.dependencies.clone()).unwrap_or_default();
         let max_concurrent = assigned.and_then(|spec| spec.max_concurrent);
         let kept = assigned.filter(|spec| spec.keep_container).map(|spec| KeptReplica {
@@ -131,6 +134,7 @@ impl<R: Records> NodeState<R> {
         if let Ok(target) = &target {
             self.record_needs(target);
         }
+
         // Steps keep their order when they are repeated.
         let is_step = self.object(&owner)?.definition.step_of().is_some();
         let has_started = !is_step && assignment.as_ref().is_some_and(|it| it.has_started);
@@ -139,6 +143,7 @@ impl<R: Records> NodeState<R> {
             entry.dependency_groups = depends.iter().map(|d| d.group.clone()).collect();
             entry.dependency_groups.extend(max_concurrent.map(|_| key.group.clone()));
         }
+
         Some(DesiredReplica {
             generation,
             transfer,
@@ -223,6 +228,7 @@ impl<R: Records> NodeState<R> {
         {
             return Some(cached.target.clone());
         }
+
         let object = self.version(&key.object(), uid, generation)?;
         if R::view(object).is_outline {
             return Some(Err(unreadable_object(&key.object())));
@@ -231,6 +237,7 @@ impl<R: Records> NodeState<R> {
             Ok(objects) => objects,
             Err(reason) => return Some(Err(reason)),
         };
+
         let object = R::view(object);
         let node = NodeFacts { is_origin: object.applied_at == self.node_id, ..self.node.clone() };
         let (rendered, used) = render(key, object.definition, &objects, &node, object.updated);
@@ -243,6 +250,7 @@ impl<R: Records> NodeState<R> {
             (None, Some(missing)) => Err(missing),
             (None, None) => rendered,
         };
+
         let ObjectView { restart, images, .. } = object;
         // A kept container survives a restart of all replicas.
         let restart =
@@ -262,6 +270,7 @@ impl<R: Records> NodeState<R> {
             objects.use_stored_files(&mut rendered, object.definition);
             Arc::new(RenderedTarget { rendered, main_hash, init_hash })
         });
+
         if let Some(entry) = self.entries.get_mut(key) {
             if let Ok(target) = &target {
                 entry.mask.clone_from(&target.rendered.mask);

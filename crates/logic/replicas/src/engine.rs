@@ -94,6 +94,7 @@ impl<R: Records> Controller<R> {
         containers: &[ListedContainer],
     ) -> bool {
         self.rejoin(containers, listed_at);
+
         let mut is_partial = false;
         let mut listed = BTreeSet::new();
         for container in containers {
@@ -105,6 +106,7 @@ impl<R: Records> Controller<R> {
                 is_partial = true;
                 continue;
             }
+
             let (entry, _) = self.state.entry(replica, now);
             if let Some(images) = images
                 && entry.set_image(&observed.id, images.clone())
@@ -120,6 +122,7 @@ impl<R: Records> Controller<R> {
                     || entry.addresses.get(&observed.id) != Some(addresses);
                 continue;
             }
+
             let mut changed = false;
             if *part == ContainerSlot::Main && entry.replica.status.addresses != *addresses {
                 entry.replica.status.addresses.clone_from(addresses);
@@ -132,6 +135,31 @@ impl<R: Records> Controller<R> {
                 self.dirty.insert(replica.clone());
             }
         }
+
+        is_partial |= self.forget_unlisted(listed_at, containers, &listed);
+        if is_partial {
+            self.commands.push(Command::List(LIST_RETRY_DELAY));
+        }
+
+        self.was_down = false;
+        let is_back = self.engine_down.take().is_some();
+        if is_back {
+            // Containers may have exited during the outage.
+            self.address_changes.extend(self.state.entries.keys().cloned());
+            self.dirty.extend(self.state.all_replicas());
+        }
+        is_back
+    }
+
+    /// Forgets the containers that a list lacks. Returns whether it kept any, because their replica
+    /// is changing or has changed since the list was requested.
+    fn forget_unlisted(
+        &mut self,
+        listed_at: u64,
+        containers: &[ListedContainer],
+        listed: &BTreeSet<(&ReplicaKey, ContainerSlot)>,
+    ) -> bool {
+        let mut is_partial = false;
         let listed_ids: BTreeSet<_> = containers.iter().map(|it| &it.observed.id).collect();
         for (key, entry) in &mut self.state.entries {
             let is_gone = |part| !listed.contains(&(key, part));
@@ -153,17 +181,7 @@ impl<R: Records> Controller<R> {
                 }
             }
         }
-        if is_partial {
-            self.commands.push(Command::List(LIST_RETRY_DELAY));
-        }
-        self.was_down = false;
-        let is_back = self.engine_down.take().is_some();
-        if is_back {
-            // Containers may have exited during the outage.
-            self.address_changes.extend(self.state.entries.keys().cloned());
-            self.dirty.extend(self.state.all_replicas());
-        }
-        is_back
+        is_partial
     }
 
     /// Applies a container event.
@@ -175,6 +193,7 @@ impl<R: Records> Controller<R> {
         let is_expected = entry.replica.is_changing();
         let is_kept = part == ContainerSlot::Main && entry.replica.status.run.is_some();
         let Some(observed) = entry.replica.container_mut(part).as_mut() else { return };
+
         let mut notice = None;
         match event.change {
             // The engine's start time identifies a run of a kept container. An event does not carry
@@ -243,6 +262,7 @@ impl<R: Records> Controller<R> {
                 self.commands.push(Command::ForgetRoutes(id.clone()));
             }
         }
+
         entry.changed_at = self.change_counter;
         if let Some((kind, message)) = notice {
             self.report(&key, vec![self::event(&key, event.time, kind, message)]);

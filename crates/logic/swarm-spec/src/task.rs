@@ -260,6 +260,7 @@ impl<'a> Task<'a> {
             S::DaemonFailure => (T::Rejected, T::Running),
             S::Delete => (if is_running { T::Running } else { T::Shutdown }, T::Remove),
         };
+
         let is_waiting = matches!(status.state, S::Pending | S::Transfering | S::DependsChecking);
         let has_problem = state != T::Complete
             && (status.state.needs_attention()
@@ -267,6 +268,7 @@ impl<'a> Task<'a> {
                 || is_waiting
                 || matches!(state, T::Failed | T::Pending)
                 || status.state == S::Kill);
+
         Self {
             id: String::new(),
             status,

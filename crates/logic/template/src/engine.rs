@@ -144,12 +144,14 @@ pub(crate) fn render(
         root: root.clone(),
         state: Mutex::new(State { fuel: FUEL_LIMIT, ..State::default() }),
     });
+
     if let Some(lookup) = context.lookup {
         for reference in &facts.lookups {
             run.resolve(lookup, reference);
         }
     }
     let template = assemble(tree, defines, &facts, &run);
+
     // The engine's functions may outlive the context, so they cannot borrow `lookup`. A computed
     // reference therefore aborts the execution and is resolved here. The template is deterministic
     // and is simply run again.
@@ -161,6 +163,7 @@ pub(crate) fn render(
             template.execute_template_fmt(&mut output, MAIN_TEMPLATE, &root)
         }))
         .unwrap_or_else(|_| Err(TemplateError::Exec(String::new())));
+
         let mut state = run.state();
         match (result, state.pending_lookup.take(), context.lookup) {
             (Ok(()), ..) => {
@@ -188,6 +191,7 @@ pub(crate) fn render(
             }
         }
     }
+
     let message = format!("more than {MAX_LOOKUPS} computed lookups");
     Err(error_at(text, (run.state().position, ErrorKind::Budget { message }.into())))
 }

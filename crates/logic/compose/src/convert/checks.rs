@@ -56,6 +56,7 @@ impl Converter<'_> {
         let policy = service.deploy.as_ref().and_then(|it| it.restart_policy.as_ref());
         let condition = policy.and_then(|it| it.condition.as_ref());
         let written = condition.or(service.restart.as_ref());
+
         let Some(written) = written else {
             match (job, policy) {
                 (Some(_), Some(policy)) => {
@@ -76,6 +77,7 @@ impl Converter<'_> {
             }
             return;
         };
+
         let (word, tries) = match written.split_once(':') {
             Some((word, tries)) => (word, Some(tries)),
             None => (written.as_str(), None),
@@ -92,6 +94,7 @@ impl Converter<'_> {
                 return self.error(name, "restart", &written.location, &message, hint);
             }
         };
+
         if word == "on-failure" && (job.is_some() || self.conditions.completed.contains(name)) {
             self.retried_jobs.insert(service_object_name(&self.group, name));
         }

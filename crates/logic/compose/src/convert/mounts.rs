@@ -19,7 +19,7 @@ use crate::{
     location::{Located, SourceLocation},
     model::{FileObject, Project},
     mount::Mount,
-    scalar::Mode,
+    scalar::{FilePath, Mode},
     service::{Grant, Service},
 };
 
@@ -53,6 +53,7 @@ pub(super) fn destination(
         let is_system = is_system_path(&path.path.to_string_lossy(), mount.is_read_only());
         return Destination::Host { is_data: !is_system };
     }
+
     let host_or_refused = |why: String, hint| {
         if local { Destination::Host { is_data: true } } else { Destination::Refused(why, hint) }
     };
@@ -66,6 +67,7 @@ pub(super) fn destination(
                     "uploaded files are limited to 1 MiB; put it in the image or a volume",
                 );
             }
+
             let extension = path.written.rsplit('.').next().unwrap_or_default();
             let is_data = size == 0 || ["db", "sqlite", "sqlite3", "log"].contains(&extension);
             // Private application state, such as `acme.json`. A copy elsewhere would be stale.
@@ -87,6 +89,7 @@ pub(super) fn destination(
                 let executable = found.iter().any(|file| file.executable);
                 let private = found.iter().filter_map(|it| Some((it.path.clone(), it.private?)));
                 let private: Vec<_> = private.collect();
+
                 let is_shared = if local {
                     directories.is_written_within(&path.path)
                 } else {
@@ -341,6 +344,7 @@ impl<'p> Converter<'p> {
                 let Some(path) = mount.path().cloned() else { return };
                 let local = self.convert_options.local;
                 let destination = destination(mount, local, self.files, &self.directories);
+
                 // A file that the service may write to is data, as a directory is.
                 let is_tracked = match destination {
                     Destination::Files { .. } | Destination::Volume { .. } => true,
@@ -354,6 +358,7 @@ impl<'p> Converter<'p> {
                 if is_tracked {
                     self.track_directory(name, mount, &path);
                 }
+
                 match destination {
                     Destination::Host { is_data } => {
                         let host = self.host_path(name, &path.path, &mount.location);
@@ -385,23 +390,9 @@ impl<'p> Converter<'p> {
                             );
                         }
                         map = with_executable_mode(map.with("mountPoint", target), executable);
-                        if !self.convert_options.local
-                            && self.directories.is_written_within(&path.path)
-                        {
-                            let message = format!(
-                                "`{}` is a copy, so changes that other services make there are not visible",
-                                path.written
-                            );
-                            let hint = "mount the same directory as those services";
-                            self.warning(name, "volumes", &mount.location, &message, hint);
-                        }
-                        if self.convert_options.local && !self.colocation.is_pinned(name) {
-                            let message = format!(
-                                "on other nodes, `{}` is a copy that is updated on the next apply",
-                                path.written
-                            );
-                            self.note(name, "volumes", &mount.location, &message, "");
-                        }
+
+                        self.report_copied_directory(name, mount, &path);
+
                         for (inner, private) in private {
                             let written = format!("{}/{inner}", path.written);
                             let (path, private) = (path.path.join(&inner), Some(private));
@@ -425,8 +416,28 @@ impl<'p> Converter<'p> {
                 return self.error(name, "volumes", &mount.location, &message, hint);
             }
         }
+
         let map = self.bind_options(name, mount, is_host_path, map);
         fields.volumes.push((map.into(), Some(mount.location.clone())));
+    }
+
+    /// Reports the changes to a read-only directory that its copies do not show.
+    fn report_copied_directory(&mut self, name: &str, mount: &Located<Mount>, path: &FilePath) {
+        if !self.convert_options.local && self.directories.is_written_within(&path.path) {
+            let message = format!(
+                "`{}` is a copy, so changes that other services make there are not visible",
+                path.written
+            );
+            let hint = "mount the same directory as those services";
+            self.warning(name, "volumes", &mount.location, &message, hint);
+        }
+        if self.convert_options.local && !self.colocation.is_pinned(name) {
+            let message = format!(
+                "on other nodes, `{}` is a copy that is updated on the next apply",
+                path.written
+            );
+            self.note(name, "volumes", &mount.location, &message, "");
+        }
     }
 
     /// Converts the path of a bind mount. Earlier versions took Swarm's placeholders literally, and

@@ -50,6 +50,7 @@ impl Colocation {
                 names.push(name);
                 *written |= writes;
             };
+
             for mount in service.volumes.iter().flat_map(|it| &it.0) {
                 let writes = !mount.is_read_only();
                 if let Some(volume) = mount.volume_name() {
@@ -72,6 +73,7 @@ impl Colocation {
                     }
                 }
             }
+
             for other in service.volumes_from.iter().flat_map(|it| &it.0) {
                 let other = other.split_once(':').map_or(other.as_str(), |(name, _)| name);
                 share(format!("service {other}"), true);
@@ -83,6 +85,7 @@ impl Colocation {
             }
             share(format!("service {name}"), false);
         }
+
         let mut groups = Groups::default();
         for (names, _) in shared.values().filter(|(_, written)| *written) {
             for name in names {
@@ -90,6 +93,7 @@ impl Colocation {
             }
         }
         let pinned_roots: BTreeSet<&str> = pinned.iter().map(|name| groups.root(name)).collect();
+
         let mut leaders = BTreeMap::new();
         let mut first: BTreeMap<&str, &str> = BTreeMap::new();
         // A service whose network others share also has their ports, so it determines the node.

@@ -26,6 +26,7 @@ impl<'p> Converter<'p> {
         let ports: Vec<_> = ports.iter().collect();
         let is_ingress = |port: &&&Located<Port>| port.written_mode() == "ingress";
         let ingress_count = ports.iter().filter(is_ingress).count();
+
         let mut rest = ports.as_slice();
         while let [first, others @ ..] = rest {
             let more = others
@@ -35,6 +36,7 @@ impl<'p> Converter<'p> {
             let more = more.count();
             rest = &others[more..];
             let more = more as i64;
+
             let range = |start: i64| match more {
                 0 => start.to_string(),
                 more => format!("{start}-{}", start + more),
@@ -43,6 +45,7 @@ impl<'p> Converter<'p> {
             if first.transport() != "tcp" {
                 container = format!("{container}/{}", first.transport());
             }
+
             let mut map = Map::default().with("container", container);
             let host = first.host();
             if !host.is_empty() {
@@ -68,6 +71,7 @@ impl<'p> Converter<'p> {
             }
             items.push((map.into(), Some(first.location.clone())));
         }
+
         let published: BTreeSet<String> =
             ports.iter().map(|it| it.container().to_string()).collect();
         for port in service.expose.iter().flat_map(|it| &it.0) {
@@ -76,6 +80,7 @@ impl<'p> Converter<'p> {
                 items.push((map.into(), Some(port.location.clone())));
             }
         }
+
         let location = service.ports.as_ref().map(|it| &it.location);
         let location = location.or(service.expose.as_ref().map(|it| &it.location));
         let location = location.or(more.first().map(|it| &it.location));

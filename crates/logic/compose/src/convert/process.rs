@@ -143,68 +143,16 @@ impl Converter<'_> {
         if let Some(sysctls) = &service.sysctls {
             spec.put("sysctls", objects::pairs(sysctls, str::to_owned), &sysctls.location);
         }
-        if let Some(ulimits) = &service.ulimits {
-            let mut map = Map::default();
-            for (limit, value) in &ulimits.entries {
-                let text = if value.soft == value.hard {
-                    value.soft.to_string()
-                } else {
-                    format!("{}:{}", value.soft, value.hard)
-                };
-                map.put(limit, text, &value.location);
-            }
-            spec.put("ulimits", map, &ulimits.location);
-        }
-        if let Some(devices) = &service.devices {
-            let mut items = Vec::new();
-            for device in &devices.0 {
-                let field = |it: &Option<Located<String>>| {
-                    it.as_ref().map_or("", |it| it.as_str()).to_owned()
-                };
-                let (source, target) = (field(&device.source), field(&device.target));
-                if !source.starts_with('/') {
-                    let message = format!("invalid device path `{source}`");
-                    let hint = "use `/dev/NAME`; request GPUs with `gpus`";
-                    self.error(name, "devices", &device.location, &message, hint);
-                    continue;
-                }
-                let mut map = Map::default().with("host", source.as_str());
-                if !target.is_empty() && target != source {
-                    map = map.with("container", target);
-                }
-                let access = field(&device.permissions);
-                if !matches!(access.as_str(), "" | "rwm") {
-                    map = map.with("permissions", access);
-                }
-                items.push((map.into(), Some(device.location.clone())));
-            }
-            spec.put("devices", items, &devices.location);
-        }
-        if let Some(hosts) = &service.extra_hosts {
-            let mut addresses = indexmap::IndexMap::<&str, (Vec<&str>, _)>::new();
-            for host in &hosts.0 {
-                addresses.entry(&host.0).or_insert((Vec::new(), &host.location)).0.push(&host.1);
-            }
+        put_ulimits(spec, service);
+        self.devices(name, service, spec);
+        put_extra_hosts(spec, service);
 
-            let mut map = Map::default();
-            for (host, (addresses, location)) in addresses {
-                map.put(host, addresses.join(","), location);
-            }
-            spec.put("extraHosts", map, &hosts.location);
-        }
         put_text(spec, "stopSignal", service.stop_signal.as_ref());
         if let Some(period) = &service.stop_grace_period {
             spec.put("stopTimeout", period.0.to_string(), &period.location);
         }
-        let own = service.labels.as_ref();
-        let deployed = service.deploy.as_ref().and_then(|it| it.labels.as_ref());
-        if let Some(location) = own.or(deployed).map(|it| it.location.clone()) {
-            let mut all = deployed.map(|it| it.value.clone()).unwrap_or_default();
-            for (key, value) in own.iter().flat_map(|it| &it.0.0) {
-                all.0.put(key.clone(), value.clone());
-            }
-            spec.put("labels", objects::labels(&all), &location);
-        }
+        put_labels(spec, service);
+
         if let Some(logging) = &service.logging {
             let driver = logging.driver.as_ref().map_or("json-file", |it| it.as_str());
             let mut map = Map::default().with("driver", driver);
@@ -213,6 +161,73 @@ impl Converter<'_> {
             }
             spec.put("logging", map, &logging.location);
         }
+    }
+
+    fn devices(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {
+        let Some(devices) = &service.devices else { return };
+        let mut items = Vec::new();
+        for device in &devices.0 {
+            let field =
+                |it: &Option<Located<String>>| it.as_ref().map_or("", |it| it.as_str()).to_owned();
+            let (source, target) = (field(&device.source), field(&device.target));
+            if !source.starts_with('/') {
+                let message = format!("invalid device path `{source}`");
+                let hint = "use `/dev/NAME`; request GPUs with `gpus`";
+                self.error(name, "devices", &device.location, &message, hint);
+                continue;
+            }
+            let mut map = Map::default().with("host", source.as_str());
+            if !target.is_empty() && target != source {
+                map = map.with("container", target);
+            }
+            let access = field(&device.permissions);
+            if !matches!(access.as_str(), "" | "rwm") {
+                map = map.with("permissions", access);
+            }
+            items.push((map.into(), Some(device.location.clone())));
+        }
+        spec.put("devices", items, &devices.location);
+    }
+}
+
+fn put_ulimits(spec: &mut Map, service: &Service) {
+    let Some(ulimits) = &service.ulimits else { return };
+    let mut map = Map::default();
+    for (limit, value) in &ulimits.entries {
+        let text = if value.soft == value.hard {
+            value.soft.to_string()
+        } else {
+            format!("{}:{}", value.soft, value.hard)
+        };
+        map.put(limit, text, &value.location);
+    }
+    spec.put("ulimits", map, &ulimits.location);
+}
+
+fn put_extra_hosts(spec: &mut Map, service: &Service) {
+    let Some(hosts) = &service.extra_hosts else { return };
+    let mut addresses = indexmap::IndexMap::<&str, (Vec<&str>, _)>::new();
+    for host in &hosts.0 {
+        addresses.entry(&host.0).or_insert((Vec::new(), &host.location)).0.push(&host.1);
+    }
+
+    let mut map = Map::default();
+    for (host, (addresses, location)) in addresses {
+        map.put(host, addresses.join(","), location);
+    }
+    spec.put("extraHosts", map, &hosts.location);
+}
+
+/// The service's own labels override those of `deploy`.
+fn put_labels(spec: &mut Map, service: &Service) {
+    let own = service.labels.as_ref();
+    let deployed = service.deploy.as_ref().and_then(|it| it.labels.as_ref());
+    if let Some(location) = own.or(deployed).map(|it| it.location.clone()) {
+        let mut all = deployed.map(|it| it.value.clone()).unwrap_or_default();
+        for (key, value) in own.iter().flat_map(|it| &it.0.0) {
+            all.0.put(key.clone(), value.clone());
+        }
+        spec.put("labels", objects::labels(&all), &location);
     }
 }
 

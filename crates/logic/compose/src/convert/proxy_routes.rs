@@ -101,29 +101,7 @@ impl Converter<'_> {
             return self.adopt(name, proxy, found);
         }
 
-        let line = if found.logins.is_empty() {
-            format!("`x-routes: {}`", flow(&found.routes.iter().map(shortest_form).collect()))
-        } else {
-            // Passwords need an object, and must not be printed.
-            format!("`x-smr: {{labels: {}}}`", proxy.name())
-        };
-        let when = self
-            .http_publisher
-            .map(|it| format!(" once `{it}` no longer publishes ports 80 and 443"));
-        let mut hint = format!(
-            "{line} serves the site{}; {}",
-            when.unwrap_or_default(),
-            describe_audience(&found.routes)
-        );
-        if !found.refused.is_empty() {
-            hint += &format!(
-                "; it does not replace {}, which may restrict access",
-                describe_refused(&found)
-            );
-        }
-        if !found.dropped.is_empty() {
-            hint += &format!("; it leaves out {}", describe_dropped(&found));
-        }
+        let hint = suggestion(proxy, &found, self.http_publisher);
         self.note(
             name,
             field,
@@ -187,6 +165,34 @@ impl Converter<'_> {
             .map(|value| Located { location: location.clone(), value })
             .collect()
     }
+}
+
+/// Returns the hint that tells how to replace the settings of a proxy with routes.
+fn suggestion(proxy: Proxy, found: &ProxySettings, http_publisher: Option<&str>) -> String {
+    let line = if found.logins.is_empty() {
+        format!("`x-routes: {}`", flow(&found.routes.iter().map(shortest_form).collect()))
+    } else {
+        // Passwords need an object, and must not be printed.
+        format!("`x-smr: {{labels: {}}}`", proxy.name())
+    };
+    let when =
+        http_publisher.map(|it| format!(" once `{it}` no longer publishes ports 80 and 443"));
+
+    let mut hint = format!(
+        "{line} serves the site{}; {}",
+        when.unwrap_or_default(),
+        describe_audience(&found.routes)
+    );
+    if !found.refused.is_empty() {
+        hint += &format!(
+            "; it does not replace {}, which may restrict access",
+            describe_refused(found)
+        );
+    }
+    if !found.dropped.is_empty() {
+        hint += &format!("; it leaves out {}", describe_dropped(found));
+    }
+    hint
 }
 
 fn describe_audience(routes: &[Route]) -> String {

@@ -154,6 +154,7 @@ fn job(project: &Project, name: &str, service: &Service, step: &Located<Step>) -
         ),
         ..Deploy::default()
     };
+
     // Another image has its own user, who typically prepares what the service may not touch.
     let has_own_image =
         step.image.as_ref().is_some_and(|it| it.value != project.image_of(name, service));
@@ -196,12 +197,20 @@ fn job(project: &Project, name: &str, service: &Service, step: &Located<Step>) -
         x_standby: None,
         ..service.clone()
     };
+
     for (key, value) in step.environment.iter().flat_map(|it| &it.0) {
         let text = value.value.clone().or_else(|| project.variables.get(key).cloned());
         job.environment
             .get_or_insert_with(|| step.with(Default::default()))
             .put(key.clone(), value.with(text));
     }
+
+    strip_inherited_settings(&mut job);
+    job
+}
+
+/// Removes the labels, reservations, network settings and anonymous volumes that only the service needs.
+fn strip_inherited_settings(job: &mut Service) {
     for labels in job.labels.iter_mut().chain(job.deploy.iter_mut().flat_map(|it| &mut it.labels)) {
         labels.0.0.retain(|key, _| INHERITED_LABELS.contains(&key.as_str()));
     }
@@ -217,5 +226,4 @@ fn job(project: &Project, name: &str, service: &Service, step: &Located<Step>) -
     if let Some(mounts) = &mut job.volumes {
         mounts.0.retain(|it| it.kind() != "volume" || it.volume_name().is_some());
     }
-    job
 }

@@ -110,6 +110,7 @@ impl ContainerRequest {
         let (mount_point, read_only) = (fields.text("Target")?, fields.flag("ReadOnly")?);
         let mut mount = Volume { mount_point, read_only, ..Volume::default() };
         fields.value("Consistency");
+
         let options = match kind.as_str() {
             "bind" => {
                 let mut options = fields.object("BindOptions")?;
@@ -174,6 +175,7 @@ impl ContainerRequest {
                 ));
             }
         };
+
         self.warnings.extend(fields.unused().chain(options.unused()));
         Ok(())
     }

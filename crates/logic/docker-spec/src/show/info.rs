@@ -164,6 +164,7 @@ pub fn cluster_info(
         all.add(status, spec);
         loads.entry(status.node_id).or_default().add(status, spec);
     }
+
     let mut rows = vec![
         ("Strategy".to_owned(), "binpack".to_owned()),
         ("Filters".to_owned(), "health, port, dependency, affinity, constraint".to_owned()),
@@ -172,6 +173,7 @@ pub fn cluster_info(
     for (id, node) in nodes {
         rows.extend(node.rows(&loads.remove(id).unwrap_or_default()));
     }
+
     let ready = || nodes.values().filter(|node| node.is_ready()).map(|node| &node.status);
     let swarm = object(vec![
         ("NodeID", "".into()),
@@ -199,6 +201,7 @@ pub fn cluster_info(
         ("BridgeNfIp6tables", true.into()),
     ];
     set(&mut info, fields);
+
     let mut defaults = Vec::from(FEATURES.map(|key| (key, true.into())));
     defaults.push(("OSType", "linux".into()));
     defaults.push(("IndexServerAddress", "https://index.docker.io/v1/".into()));

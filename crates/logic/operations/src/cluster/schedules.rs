@@ -105,6 +105,7 @@ impl Plan<'_> {
         let Some(schedule) = smr_jobs::schedule_of(&job.name, &spec, &job.job) else {
             return Ok(None);
         };
+
         let assigned = self.records.range(ASSIGNMENTS.of_service(&job.group, &job.name).query())?;
         let nodes: BTreeMap<u32, Option<u64>> = ASSIGNMENTS
             .readable(&assigned)
@@ -117,6 +118,7 @@ impl Plan<'_> {
                 .filter(|(run, _)| run.task.is_some() && run.progress.state.is_active())
                 .map(|(run, _)| run.index),
         );
+
         let data_job = DataJob::named(&job.job);
         match data_job {
             Some(DataJob::Snapshots) => self.probe_changed_target(&spec, &mut state)?,
@@ -127,20 +129,13 @@ impl Plan<'_> {
             // The data of a stopped replica is still worth a backup.
             Some(_) => {}
             None => {
-                let stops = self.read(&STOPS.key((&job.group, &job.name)))?.unwrap_or_default();
-                replicas.retain(|index| !stops.contains(*index));
-                // `docker stop` has a record of its own.
-                let kept = self.records.range(RUNS.of_service(&job.group, &job.name).query())?;
-                for (replica, state, _) in RUNS.readable(&kept) {
-                    if spec.keep_container && state.intent == RunIntent::Stop {
-                        replicas.remove(&replica.index);
-                    }
-                }
+                self.remove_stopped_replicas(job, &spec, &mut replicas)?;
                 if job.job != OWN_JOB {
                     replicas = replicas.pop_first().into_iter().collect();
                 }
             }
         }
+
         let is_down = |node| self.is_up(node).is_ok_and(|is_up| !is_up);
         let is_stranded = |run: &JobRun| {
             let node = run.task.as_ref().map(|it| it.node).or_else(|| *nodes.get(&run.index)?);
@@ -159,6 +154,25 @@ impl Plan<'_> {
             state,
             runs.iter().map(|(run, _)| run.clone()).collect(),
         )))
+    }
+
+    fn remove_stopped_replicas(
+        &self,
+        job: &JobKey,
+        spec: &ContainersSpec,
+        replicas: &mut BTreeSet<u32>,
+    ) -> Result<()> {
+        let stops = self.read(&STOPS.key((&job.group, &job.name)))?.unwrap_or_default();
+        replicas.retain(|index| !stops.contains(*index));
+
+        // `docker stop` has a record of its own.
+        let kept = self.records.range(RUNS.of_service(&job.group, &job.name).query())?;
+        for (replica, state, _) in RUNS.readable(&kept) {
+            if spec.keep_container && state.intent == RunIntent::Stop {
+                replicas.remove(&replica.index);
+            }
+        }
+        Ok(())
     }
 
     fn forget_runs<'r>(&mut self, job: &JobKey, runs: impl Iterator<Item = &'r JobRun>) {

@@ -62,6 +62,7 @@ impl Machine for StandbyUpdate {
             Phase::Resuming => self.pause_ended = now.elapsed,
             _ => {}
         }
+
         self.phase = match self.phase {
             // A pause delays the first health check. Wait before the pass: later changes lengthen the pause.
             Phase::New => Phase::AwaitingStart,
@@ -84,6 +85,7 @@ impl Machine for StandbyUpdate {
             Phase::SendingSpool => Phase::Reporting,
             Phase::Reporting => return Ok(None),
         };
+
         let Self { target, as_of, .. } = &*self;
         let during_pause = |command| {
             let limit = TimeLimit {

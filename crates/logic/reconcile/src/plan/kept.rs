@@ -217,18 +217,21 @@ impl Planner<'_> {
                 kept.state.starts, target.main_hash
             ));
         }
+
         let run = self.replica.run_mut();
         if run.is_restart_due && (run.is_last || target.rendered.restart == RestartPolicy::Never) {
             run.is_restart_due = false;
             self.replica.status.retry_at = None;
             self.enter(ReplicaState::Stopped, None);
         }
+
         let run = self.replica.run_mut();
         if is_outdated && (run.is_active() || !kept.is_manual) {
             // Leave the start pending for the next container.
             run.starts = None;
         }
         let must_start = run.is_restart_due || self.replica.has_pending_start();
+
         let main = self.replica.main.clone();
         let is_broken = main.as_ref().is_some_and(|main| match main.state {
             EngineState::Dead | EngineState::Removing => true,
@@ -243,6 +246,7 @@ impl Planner<'_> {
             self.replica.run_mut().generation = desired.generation;
             return;
         }
+
         let Some(main) = main else { return self.create_kept(desired, target) };
         if is_outdated || is_broken || self.replica.previous.is_some() {
             self.enter(ReplicaState::Created, None);
@@ -251,12 +255,14 @@ impl Planner<'_> {
         if self.update_in_place(desired, target) {
             return;
         }
+
         if !main.is_running() {
             return if must_start { self.resume(target, main) } else { self.rest() };
         }
         if !self.replica.has_pending_start() {
             return self.plan_running(desired, target, &main);
         }
+
         self.replica.status.ready = false;
         self.enter(ReplicaState::Restarting, None);
         if !self.waits_for_retry() {

@@ -55,6 +55,7 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
     if !has_failed && !kind.is_rename() && !matches!(kind, ActionKind::Pull(_)) {
         replica.status.reason.take_if(|reason| reason.code == ReasonCode::VolumeMissing);
     }
+
     match outcome {
         Outcome::Connected(answers, on_loopback) => {
             replica.memory.port_checks.record(now, answers, on_loopback)
@@ -71,27 +72,7 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
             record_failure(now, replica, kind, problem, hash);
         }
         Outcome::Failed(problem) => record_failure(now, replica, kind, problem, hash),
-        Outcome::Created(container) => {
-            replica.memory.startable = Some(container.id.clone());
-            replica.memory.image_missing = false;
-            match kind {
-                ActionKind::Create(Role::Init) => {
-                    replica.init = Some(container);
-                    // The flag referred to the init image, not the main image.
-                    replica.memory.pulled = false;
-                    replica.memory.fetched.retain(|role| *role != Role::Init);
-                }
-                _ => {
-                    replica.memory.fetched.clear();
-                    replica.memory.depends_since = None;
-                    replica.status.image_state = ImageState::Pulled;
-                    // Both fields referred to the container that this one replaces.
-                    replica.memory.exit_excused = false;
-                    replica.memory.kill = None;
-                    replica.main = Some(container);
-                }
-            }
-        }
+        Outcome::Created(container) => record_creation(replica, kind, container),
         Outcome::Started if kind == ActionKind::RestartOld => {
             if let Some(container) = replica.previous.as_mut().or(replica.main.as_mut()) {
                 replica.memory.ready_id.take_if(|id| *id == container.id);
@@ -130,6 +111,28 @@ pub fn record_outcome(now: Timestamp, replica: &mut Replica, kind: ActionKind, o
             replica.memory.failures = 0;
         }
         Outcome::Done => record_success(now, replica, kind),
+    }
+}
+
+fn record_creation(replica: &mut Replica, kind: ActionKind, container: ObservedContainer) {
+    replica.memory.startable = Some(container.id.clone());
+    replica.memory.image_missing = false;
+    match kind {
+        ActionKind::Create(Role::Init) => {
+            replica.init = Some(container);
+            // The flag referred to the init image, not the main image.
+            replica.memory.pulled = false;
+            replica.memory.fetched.retain(|role| *role != Role::Init);
+        }
+        _ => {
+            replica.memory.fetched.clear();
+            replica.memory.depends_since = None;
+            replica.status.image_state = ImageState::Pulled;
+            // Both fields referred to the container that this one replaces.
+            replica.memory.exit_excused = false;
+            replica.memory.kill = None;
+            replica.main = Some(container);
+        }
     }
 }
 
@@ -191,11 +194,13 @@ fn record_failure(
         replica.memory.failed_action_hash = hash;
         return;
     }
+
     match kind {
         ActionKind::RemoveVolumes => replica.memory.checked_volumes.clear(),
         ActionKind::Create(_) => replica.memory.fetched.clear(),
         _ => {}
     }
+
     let reason = Reason::new(problem.code, problem.message);
     match (problem.kind, kind) {
         (ActionErrorKind::Cancelled, _) => {}
@@ -242,46 +247,52 @@ fn record_failure(
         {
             replica.memory.image_missing = true;
         }
-        (problem_kind, _) => {
-            match (problem_kind, kind) {
-                (
-                    ActionErrorKind::NotFound,
-                    ActionKind::Start(Role::Main) | ActionKind::RenameOld,
-                ) => {
-                    replica.main = None;
-                }
-                (ActionErrorKind::NotFound, ActionKind::RestoreName) => replica.previous = None,
-                (ActionErrorKind::NotFound, ActionKind::Start(Role::Init)) => replica.init = None,
-                // The result is unknown, and the next attempt checks it first.
-                (ActionErrorKind::Unavailable, ActionKind::Resume) => {}
-                (_, ActionKind::Resume) => replica.memory.start_refused = Some(reason.clone()),
-                (_, ActionKind::Start(_)) => replica.memory.startable = None,
-                _ => {}
-            }
-            // On create, `NotFound` refers to a network or similar resource that may still appear.
-            let mut reason = reason;
-            if problem_kind == ActionErrorKind::NotFound && matches!(kind, ActionKind::Create(_)) {
-                reason.code = ReasonCode::MissingObject;
-            }
-            if problem_kind == ActionErrorKind::PullFailed
-                || problem_kind == ActionErrorKind::ImageMissing
-            {
-                replica.status.image_state = ImageState::Failed;
-            }
-            replica.memory.pulled = false;
-            // The image may be on the node by the next attempt.
-            replica.memory.image_missing = false;
-            replica.memory.failures += 1;
-            // A container that was just stopped may still have held the port.
-            if reason.code == ReasonCode::HostPortTaken
-                && replica.memory.failures < MAX_PORT_ATTEMPTS
-            {
-                reason.code = ReasonCode::Conflict;
-            }
-            let delay = retry_delay(replica.memory.failures, &replica.status.key.generated_name());
-            replica.status.retry_at = Some(now + to_signed(delay));
-            replica.memory.problem = Some(reason);
-            replica.memory.failed_action_hash = hash;
-        }
+        (problem_kind, _) => record_failed_attempt(now, replica, kind, problem_kind, reason, hash),
     }
+}
+
+/// Records a failure that counts towards the backoff, and schedules the retry.
+fn record_failed_attempt(
+    now: Timestamp,
+    replica: &mut Replica,
+    kind: ActionKind,
+    problem_kind: ActionErrorKind,
+    mut reason: Reason,
+    hash: String,
+) {
+    match (problem_kind, kind) {
+        (ActionErrorKind::NotFound, ActionKind::Start(Role::Main) | ActionKind::RenameOld) => {
+            replica.main = None;
+        }
+        (ActionErrorKind::NotFound, ActionKind::RestoreName) => replica.previous = None,
+        (ActionErrorKind::NotFound, ActionKind::Start(Role::Init)) => replica.init = None,
+        // The result is unknown, and the next attempt checks it first.
+        (ActionErrorKind::Unavailable, ActionKind::Resume) => {}
+        (_, ActionKind::Resume) => replica.memory.start_refused = Some(reason.clone()),
+        (_, ActionKind::Start(_)) => replica.memory.startable = None,
+        _ => {}
+    }
+
+    // On create, `NotFound` refers to a network or similar resource that may still appear.
+    if problem_kind == ActionErrorKind::NotFound && matches!(kind, ActionKind::Create(_)) {
+        reason.code = ReasonCode::MissingObject;
+    }
+    if problem_kind == ActionErrorKind::PullFailed || problem_kind == ActionErrorKind::ImageMissing
+    {
+        replica.status.image_state = ImageState::Failed;
+    }
+
+    replica.memory.pulled = false;
+    // The image may be on the node by the next attempt.
+    replica.memory.image_missing = false;
+    replica.memory.failures += 1;
+    // A container that was just stopped may still have held the port.
+    if reason.code == ReasonCode::HostPortTaken && replica.memory.failures < MAX_PORT_ATTEMPTS {
+        reason.code = ReasonCode::Conflict;
+    }
+
+    let delay = retry_delay(replica.memory.failures, &replica.status.key.generated_name());
+    replica.status.retry_at = Some(now + to_signed(delay));
+    replica.memory.problem = Some(reason);
+    replica.memory.failed_action_hash = hash;
 }

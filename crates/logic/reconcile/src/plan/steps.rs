@@ -361,32 +361,10 @@ impl<'a> Planner<'a> {
     ) -> bool {
         let Some(init) = self.replica.init.clone() else {
             self.advance_to(ReplicaState::Init);
-            let policy = target.rendered.init_pull;
-            if self.has_to_pull(policy, Role::Init) {
-                let (image, auth) = (spec.image.clone(), target.rendered.init_auth.clone());
-                let from_registry = policy != PullPolicy::Never;
-                let pull = Action::Pull {
-                    role: Role::Init,
-                    image,
-                    auth,
-                    from_registry,
-                    if_missing: false,
-                };
-                self.start_action(pull, &target.main_hash);
-            } else {
-                let mut spec = Box::new(spec.clone());
-                self.replica.locations.prepare(Role::Init, &mut spec);
-                let create = Action::Create {
-                    role: Role::Init,
-                    spec,
-                    hash: target.init_hash.clone(),
-                    generation,
-                    service: String::new(),
-                };
-                self.start_action(create, &target.main_hash);
-            }
+            self.create_init(target, spec, generation);
             return false;
         };
+
         if init.spec_hash != target.init_hash {
             self.remove_init(init.id, &target.main_hash);
             return false;
@@ -407,6 +385,7 @@ impl<'a> Planner<'a> {
             self.start_action(Action::Start { role: Role::Init, id: init.id }, &target.main_hash);
             return false;
         }
+
         if init.exit_code == Some(0) {
             return true;
         }
@@ -414,19 +393,48 @@ impl<'a> Planner<'a> {
             // The retry delay has elapsed: start over with a new init container.
             self.remove_init(init.id, &target.main_hash);
         } else {
-            self.advance_to(ReplicaState::Init);
-            let message = format!("the init container {}", exit_text(&init));
-            self.replica.memory.failures += 1;
-            let name = self.replica.status.key.generated_name();
-            let at = self.now + to_signed(retry_delay(self.replica.memory.failures, &name));
-            self.replica.status.retry_at = Some(at);
-            self.enter(
-                ReplicaState::InitFailed,
-                Some(Reason::new(ReasonCode::InitFailed, message)),
-            );
-            self.wake_at(at);
+            self.record_init_failure(&init);
         }
         false
+    }
+
+    /// Creates the init container, or first pulls its image.
+    fn create_init(
+        &mut self,
+        target: &Arc<RenderedTarget>,
+        spec: &smr_model::EngineSpec,
+        generation: u64,
+    ) {
+        let policy = target.rendered.init_pull;
+        if self.has_to_pull(policy, Role::Init) {
+            let (image, auth) = (spec.image.clone(), target.rendered.init_auth.clone());
+            let from_registry = policy != PullPolicy::Never;
+            let pull =
+                Action::Pull { role: Role::Init, image, auth, from_registry, if_missing: false };
+            self.start_action(pull, &target.main_hash);
+        } else {
+            let mut spec = Box::new(spec.clone());
+            self.replica.locations.prepare(Role::Init, &mut spec);
+            let create = Action::Create {
+                role: Role::Init,
+                spec,
+                hash: target.init_hash.clone(),
+                generation,
+                service: String::new(),
+            };
+            self.start_action(create, &target.main_hash);
+        }
+    }
+
+    fn record_init_failure(&mut self, init: &ObservedContainer) {
+        self.advance_to(ReplicaState::Init);
+        let message = format!("the init container {}", exit_text(init));
+        self.replica.memory.failures += 1;
+        let name = self.replica.status.key.generated_name();
+        let at = self.now + to_signed(retry_delay(self.replica.memory.failures, &name));
+        self.replica.status.retry_at = Some(at);
+        self.enter(ReplicaState::InitFailed, Some(Reason::new(ReasonCode::InitFailed, message)));
+        self.wake_at(at);
     }
 
     /// Returns whether a container crashed that started with the synced files of an earlier release.
@@ -511,6 +519,7 @@ impl<'a> Planner<'a> {
         let interrupted = self.replica.memory.interrupted.take();
         self.replica.status.interrupted =
             killed.is_none() && interrupted.as_ref() == Some(&main.id);
+
         let text = format!("the main process {}", exit_text(main));
         let policy = target.rendered.restart;
         let succeeded = main.exit_code == Some(0) && killed.is_none();
@@ -518,6 +527,7 @@ impl<'a> Planner<'a> {
             return self
                 .enter(ReplicaState::Completed, Some(Reason::new(ReasonCode::Completed, text)));
         }
+
         let reason = match killed {
             Some((_, reason)) => reason,
             None if self.replica.status.interrupted && !main.oom_killed => Reason::new(
@@ -535,6 +545,7 @@ impl<'a> Planner<'a> {
             self.replica.status.quick_deaths = self.replica.status.quick_deaths.min(1);
             return;
         }
+
         let ran = match (main.started_at, main.finished_at) {
             (Some(start), Some(end)) => end.duration_since(start),
             _ => SignedDuration::ZERO,
@@ -553,6 +564,7 @@ impl<'a> Planner<'a> {
             }
             *attempts += 1;
         }
+
         let status = &mut self.replica.status;
         let healthy_after = if succeeded { DELIBERATE_RUN_TIME } else { HEALTHY_RUN_TIME };
         status.quick_deaths =

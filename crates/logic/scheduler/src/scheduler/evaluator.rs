@@ -177,6 +177,7 @@ impl NodeEvaluator {
             targets: Arc::default(),
             replaced: Replaced::find(workloads, at, entry),
         };
+
         for target in &rules.affinity {
             let mut term = AffinityTerm {
                 anti: target.anti,
@@ -200,6 +201,7 @@ impl NodeEvaluator {
             }
             view.terms.push(term);
         }
+
         let mut guards = workloads.anti_affine_to(at);
         guards.retain(|guard| !view.replaces(*guard));
         if !guards.is_empty() {
@@ -210,9 +212,11 @@ impl NodeEvaluator {
                 }
             }
         }
+
         for node in entry.items.iter().filter_map(|item| item.node) {
             view.add(node);
         }
+
         match &rules.mode {
             Mode::Home => {
                 view.home = nodes
@@ -350,6 +354,7 @@ impl NodeEvaluator {
         let load = &nodes.loads[at];
         let rules = &*entry.workload.rules;
         let request = entry.request(item);
+
         if !self.allowed(nodes, entry, item, node) {
             refuse(Refusal::NotAllowed)?;
         }
@@ -364,6 +369,7 @@ impl NodeEvaluator {
         if !staying && nodes.lacks_overlay_for(node, &entry.workload.networks) {
             refuse(Refusal::NoOverlay)?;
         }
+
         if let Some(refusal) = self.statics[at].refused {
             refuse(refusal)?;
         }
@@ -373,6 +379,7 @@ impl NodeEvaluator {
         if let Some(data) = item.data_on.filter(|data| *data != load.id) {
             refuse(Refusal::DataElsewhere(data))?;
         }
+
         for (position, term) in self.terms.iter().enumerate().filter(|(_, term)| !term.soft) {
             if !term.holds(at) {
                 refuse(Refusal::Affinity(position as u16))?;
@@ -381,12 +388,14 @@ impl NodeEvaluator {
         if self.anti_affine.get(at).copied().unwrap_or_default() {
             refuse(Refusal::AntiAffinity)?;
         }
+
         if entry.workload.blocked.contains(&load.id) {
             refuse(Refusal::ForeignPort)?;
         }
         if rules.max_per_node.is_some_and(|limit| self.own_replicas[at] >= limit) {
             refuse(Refusal::MaxPerNode)?;
         }
+
         let is_held = |holder, port: &HostPort| !port.is_idle && !self.replaces(holder);
         if !request.ports.is_empty()
             && let Some(port) = nodes.port_taken(node, self.workload, &request.ports, is_held)

@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 
 use smr_model::spec::{Reschedule, Strategy};
 
-use super::{Scheduler, evaluator::NodeEvaluator, workloads::WorkloadEntry};
+use super::{
+    Scheduler,
+    evaluator::NodeEvaluator,
+    workloads::{ReplicaEntry, WorkloadEntry},
+};
 use crate::{
     decision::{Decision, Move},
     rules::Mode,
@@ -48,18 +52,13 @@ impl Scheduler {
             return None;
         }
         let mut view = NodeEvaluator::new(&self.nodes, &self.workloads, at, entry, &mut self.cache);
+
         // Prefer the node with most of its replicas, then the fullest node, then the highest index.
         let mut candidates: Vec<(u32, u32)> = entry
             .items
             .iter()
             .enumerate()
-            .filter(|(_, item)| {
-                item.held.is_none()
-                    && !item.done
-                    && item.data_on.is_none()
-                    && item.makes.is_empty()
-                    && matches!(item.decision, Some(Decision::Node(_)))
-            })
+            .filter(|(_, item)| is_movable(item))
             .filter_map(|(position, item)| Some((position as u32, item.node?)))
             .filter(|(_, node)| self.nodes.keeps_replicas(*node))
             .collect();
@@ -74,12 +73,14 @@ impl Scheduler {
         });
         // One replica per node represents all replicas there.
         candidates.dedup_by_key(|(_, node)| *node);
+
         for (position, from) in candidates {
             let item = &entry.items[position as usize];
             view.remove(from);
             let old = view.score(&self.nodes, entry, item, from);
             let source = self.nodes.loads[from as usize];
             let own = view.own_replicas[from as usize];
+
             let fits = |to: &u32| {
                 *to != from
                     && targets.is_none_or(|targets| targets.contains(&self.nodes.id(*to)))
@@ -100,6 +101,7 @@ impl Scheduler {
                         && new.branches <= old.branches
                         && (evener || lighter || new.branches < old.branches)
                 });
+
             view.add(from);
             if let Some(to) = to {
                 return Some((position, from, to));
@@ -107,6 +109,14 @@ impl Scheduler {
         }
         None
     }
+}
+
+fn is_movable(item: &ReplicaEntry) -> bool {
+    item.held.is_none()
+        && !item.done
+        && item.data_on.is_none()
+        && item.makes.is_empty()
+        && matches!(item.decision, Some(Decision::Node(_)))
 }
 
 /// Returns whether an object's replicas should be spread evenly.

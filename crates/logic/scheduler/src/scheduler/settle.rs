@@ -39,12 +39,8 @@ impl Scheduler {
     /// Schedules everything affected by the changes since the last call. Returns the decisions that
     /// changed, sorted by replica.
     pub fn settle(&mut self, now: Timestamp) -> Vec<Change> {
-        while let Some((time, entry)) =
-            self.timers.first().copied().filter(|(time, _)| *time <= now)
-        {
-            self.timers.remove(&(time, entry));
-            self.dirty.insert(entry);
-        }
+        self.expire_timers(now);
+
         let mut pass = Pass {
             now,
             changes: Vec::new(),
@@ -56,11 +52,13 @@ impl Scheduler {
         for key in std::mem::take(&mut self.removed) {
             pass.changes.push(Change { key, decision: None });
         }
+
         if std::mem::take(&mut self.retry_unsettled) || !self.dirty.is_empty() {
             self.dirty.extend(&self.unsettled);
         }
         let dirty = std::mem::take(&mut self.dirty);
         let order = self.workloads.sorted(&dirty);
+
         // Classify all objects before placing any, so that departing replicas free their resources
         // first.
         let mut checks: Vec<(u32, Vec<(u32, bool)>)> = Vec::new();
@@ -75,6 +73,7 @@ impl Scheduler {
         for (at, found) in checks {
             self.check(at, &found, &mut pass);
         }
+
         self.move_sidecars(&mut pass);
         for &at in &order {
             self.place(at, &mut pass);
@@ -87,7 +86,29 @@ impl Scheduler {
             // The replicas that stayed may satisfy the affinities of others.
             self.retry(&order, &mut pass);
         }
-        for at in order {
+
+        self.update_unsettled(&order);
+
+        let mut changes = pass.changes;
+        // Keep only the last change for each replica.
+        changes.reverse();
+        changes.sort_by(|one, other| one.key.cmp(&other.key));
+        changes.dedup_by(|later, first| later.key == first.key);
+        changes
+    }
+
+    fn expire_timers(&mut self, now: Timestamp) {
+        while let Some((time, entry)) =
+            self.timers.first().copied().filter(|(time, _)| *time <= now)
+        {
+            self.timers.remove(&(time, entry));
+            self.dirty.insert(entry);
+        }
+    }
+
+    /// Records which of `workloads` have a replica that is pending or waiting.
+    fn update_unsettled(&mut self, workloads: &[u32]) {
+        for &at in workloads {
             let unsettled = self.workloads.get(at).is_some_and(|entry| {
                 entry.items.iter().any(|item| !matches!(item.decision, Some(Decision::Node(_))))
             });
@@ -97,12 +118,6 @@ impl Scheduler {
                 self.unsettled.remove(&at);
             }
         }
-        let mut changes = pass.changes;
-        // Keep only the last change for each replica.
-        changes.reverse();
-        changes.sort_by(|one, other| one.key.cmp(&other.key));
-        changes.dedup_by(|later, first| later.key == first.key);
-        changes
     }
 
     /// Matches an object's replica list to its definition and classifies each replica. Those that
@@ -173,12 +188,14 @@ impl Scheduler {
         if entry.items.iter().map(|item| item.index).eq(wanted.iter().copied()) {
             return;
         }
+
         // Positions change, so recount all replicas.
         let old = entry.items.len() as u32;
         let nodes: Vec<Option<u32>> = entry.items.iter().map(|item| item.node).collect();
         for position in 0..old {
             self.uncount((at, position));
         }
+
         let Some(entry) = self.workloads.get_mut(at) else { return };
         let mut items = Vec::with_capacity(wanted.len());
         let mut before = std::mem::take(&mut entry.items).into_iter().zip(nodes).peekable();
@@ -195,11 +212,13 @@ impl Scheduler {
                 }
             }
         }
+
         dropped.extend(before.map(|(item, _)| item));
         for item in dropped {
             entry.data_node_by_removed_index.extend(item.data_on.map(|node| (item.index, node)));
             pass.changes.push(Change { key: entry.key(&item), decision: None });
         }
+
         let nodes: Vec<Option<u32>> = items.iter().map(|(_, node)| *node).collect();
         entry.items = items.into_iter().map(|(item, _)| item).collect();
         for (position, node) in nodes.into_iter().enumerate() {
@@ -311,6 +330,7 @@ impl Scheduler {
         let Some(entry) = self.workloads.get(at).filter(|_| !positions.is_empty()) else {
             return false;
         };
+
         // Replicas that serve nobody go first, so that the others wait until these are ready.
         positions.sort_by_key(|position| pass.drained_nodes.contains_key(&(at, *position)));
         let mut view = NodeEvaluator::new(&self.nodes, &self.workloads, at, entry, &mut self.cache);
@@ -325,6 +345,7 @@ impl Scheduler {
         let mut ranking = first
             .filter(|_| identical && positions.len() > 2)
             .and_then(|item| Ranking::new(&view, &self.nodes, entry, item));
+
         // Replicas of one object are rejected for the same reasons until one is placed, so cache
         // the message.
         let mut last_refusal: Option<(Option<u64>, String)> = None;
@@ -341,6 +362,7 @@ impl Scheduler {
                 }
                 continue;
             }
+
             let rules = &entry.workload.rules;
             let item = self.pin_to_creator(item);
             let (item, data_on) = (&*item, item.data_on);
@@ -356,6 +378,7 @@ impl Scheduler {
                 self.record_decision(replica, decision, pass);
                 continue;
             }
+
             let desired = view
                 .desired(&self.nodes, rules, item.index)
                 .filter(|it| view.refusal(&self.nodes, entry, item, *it, false).is_none());

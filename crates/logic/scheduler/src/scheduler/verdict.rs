@@ -37,11 +37,13 @@ pub(super) fn verdict(
         return (Verdict::Stay(Decision::Node(id)), None);
     }
     let Some(info) = nodes.info(node) else { return (Verdict::Place, None) };
+
     let wait_with = |code: ReasonCode, why: String| {
         let reason = Reason::new(code, format!("node {} {why}", name(nodes, node)));
         Verdict::Stay(Decision::Waiting { node: id, reason })
     };
     let wait = |why: String| wait_with(ReasonCode::NodeUnavailable, why);
+
     // Its data was moved, restored or failed over to another node.
     let follows_data = item.data_on.is_some_and(|data| data != id);
     let never_moves = rules.reschedule == Reschedule::Never
@@ -53,6 +55,7 @@ pub(super) fn verdict(
     if let Some((code, why)) = kept.and_then(|it| kept_reason(info, it)) {
         return (wait_with(code, why.to_owned()), None);
     }
+
     if info.health == Health::Down {
         if rules.is_global() {
             return (wait("is down".to_owned()), None);
@@ -75,6 +78,7 @@ pub(super) fn verdict(
         }
         return (Verdict::Place, None);
     }
+
     if info.availability == Availability::Drain {
         let verdict = if never_moves {
             wait_with(staying_code(info), "is drained, and `reschedule` is `never`".to_owned())
@@ -83,6 +87,7 @@ pub(super) fn verdict(
         };
         return (verdict, None);
     }
+
     let verdict = if item.is_leaving {
         Verdict::Improve
     } else if follows_data {

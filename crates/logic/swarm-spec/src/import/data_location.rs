@@ -44,6 +44,7 @@ pub(super) fn keep_with_data(
     if spec.is_global() {
         return Ok(Vec::new());
     }
+
     let nodes: BTreeSet<&str> = slots.values().map(String::as_str).collect();
     let listed = nodes.iter().copied().collect::<Vec<_>>().join(", ");
     let count = spec.replica_count();
@@ -52,6 +53,7 @@ pub(super) fn keep_with_data(
     let mut needs_constraint = false;
     // Whether any mount has per-slot data that the leader cannot locate.
     let mut has_unfindable_slots = false;
+
     for mount in &mut spec.volumes {
         let name = mount.name.clone();
         let is_per_slot = name.contains(".index");
@@ -100,6 +102,7 @@ pub(super) fn keep_with_data(
             }
         }
     }
+
     if is_distributed && has_unfindable_slots {
         return Err(InvalidRequest(
             "each slot has data on its node that cannot be searched for, so its replicas could start on the wrong \
@@ -114,6 +117,7 @@ pub(super) fn keep_with_data(
                 .to_owned(),
         ));
     }
+
     if (needs_constraint || has_node_volumes) && !nodes.is_empty() {
         let escaped: Vec<String> = nodes.iter().map(|it| it.replace('.', r"\.")).collect();
         let placement = spec.placement.get_or_insert_default();
@@ -127,16 +131,20 @@ pub(super) fn keep_with_data(
             placement.strategy = None;
             // Limit the replicas per node: while a node is down, its replicas must wait instead of
             // starting on another node with that node's volume.
-            let on_node = |node: &&str| slots.values().filter(|it| it == node).count();
-            let most = nodes
-                .iter()
-                .map(on_node)
-                .max()
-                .unwrap_or(1)
-                .max((count as usize).div_ceil(nodes.len()));
+            let most = max_replicas_per_node(slots, &nodes, count as usize);
             placement.max_per_node = placement.max_per_node.or(u32::try_from(most).ok());
             spec.spread = Some(Spread { spread: SpreadKind::Uniform, agents: Vec::new() });
         }
     }
     Ok(notes)
+}
+
+/// Returns the most slots that one of `nodes` had, but at least enough for `count` replicas.
+fn max_replicas_per_node(
+    slots: &BTreeMap<u64, String>,
+    nodes: &BTreeSet<&str>,
+    count: usize,
+) -> usize {
+    let on_node = |node: &&str| slots.values().filter(|it| it == node).count();
+    nodes.iter().map(on_node).max().unwrap_or(1).max(count.div_ceil(nodes.len()))
 }

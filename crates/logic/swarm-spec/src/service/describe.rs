@@ -155,42 +155,6 @@ fn update_config(policy: &UpdatePolicy) -> Value {
 }
 
 fn task(spec: &ContainersSpec) -> Value {
-    let amounts = |cpus: Option<Cpus>, memory: Option<Bytes>| {
-        let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        object(&[
-            ("NanoCPUs", cpus.map(|it| signed(it.0.saturating_mul(1_000_000))).into()),
-            ("MemoryBytes", memory.map(|it| signed(it.0)).into()),
-        ])
-    };
-    let resources = object(&[
-        ("Limits", amounts(spec.cpus, spec.memory)),
-        ("Reservations", amounts(spec.cpu_reservation, spec.memory_reservation)),
-    ]);
-    let condition = match spec.restart {
-        RestartPolicy::Always => "any",
-        RestartPolicy::OnFailure => "on-failure",
-        RestartPolicy::Never => "none",
-    };
-    let restart = object(&[
-        ("Condition", condition.into()),
-        ("Delay", nanos(spec.restart_delay)),
-        ("MaxAttempts", spec.restart_attempts.unwrap_or(0).into()),
-        ("Window", nanos(spec.restart_window)),
-    ]);
-    let rules = spec.placement.clone().unwrap_or_default();
-    let spread =
-        |it: &String| object(&[("Spread", object(&[("SpreadDescriptor", it.as_str().into())]))]);
-    let platform = |it: &String| {
-        let (os, rest) =
-            it.split_once('/').unwrap_or(if it == "linux" { (it, "") } else { ("", it) });
-        object(&[("OS", os.into()), ("Architecture", rest.split('/').next().into())])
-    };
-    let placement = object(&[
-        ("Constraints", strings(&rules.constraints)),
-        ("Preferences", rules.spread_over.iter().map(spread).collect()),
-        ("MaxReplicas", rules.max_per_node.into()),
-        ("Platforms", rules.platforms.iter().map(platform).collect()),
-    ]);
     let network = |name: &str, aliases: &[String]| {
         object(&[("Target", name.into()), ("Aliases", strings(aliases))])
     };
@@ -201,11 +165,12 @@ fn task(spec: &ContainersSpec) -> Value {
     let log =
         log.map(|it| object(&[("Name", it.driver.as_str().into()), ("Options", map(&it.options))]));
     let forced = spec.labels.get(FORCE_LABEL).and_then(|it| it.parse::<u32>().ok());
+
     let mut task = object(&[
         ("ContainerSpec", container(spec)),
-        ("Resources", resources),
-        ("RestartPolicy", restart),
-        ("Placement", placement),
+        ("Resources", resources(spec)),
+        ("RestartPolicy", restart_policy(spec)),
+        ("Placement", placement(spec)),
         ("Networks", networks.chain(mode).collect()),
         ("LogDriver", log.into()),
         ("ForceUpdate", forced.unwrap_or(0).into()),
@@ -216,6 +181,51 @@ fn task(spec: &ContainersSpec) -> Value {
     }
     task["ContainerSpec"] = in_order(&task["ContainerSpec"], "Container");
     task
+}
+
+fn resources(spec: &ContainersSpec) -> Value {
+    let amounts = |cpus: Option<Cpus>, memory: Option<Bytes>| {
+        let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+        object(&[
+            ("NanoCPUs", cpus.map(|it| signed(it.0.saturating_mul(1_000_000))).into()),
+            ("MemoryBytes", memory.map(|it| signed(it.0)).into()),
+        ])
+    };
+    object(&[
+        ("Limits", amounts(spec.cpus, spec.memory)),
+        ("Reservations", amounts(spec.cpu_reservation, spec.memory_reservation)),
+    ])
+}
+
+fn restart_policy(spec: &ContainersSpec) -> Value {
+    let condition = match spec.restart {
+        RestartPolicy::Always => "any",
+        RestartPolicy::OnFailure => "on-failure",
+        RestartPolicy::Never => "none",
+    };
+    object(&[
+        ("Condition", condition.into()),
+        ("Delay", nanos(spec.restart_delay)),
+        ("MaxAttempts", spec.restart_attempts.unwrap_or(0).into()),
+        ("Window", nanos(spec.restart_window)),
+    ])
+}
+
+fn placement(spec: &ContainersSpec) -> Value {
+    let rules = spec.placement.clone().unwrap_or_default();
+    let spread =
+        |it: &String| object(&[("Spread", object(&[("SpreadDescriptor", it.as_str().into())]))]);
+    let platform = |it: &String| {
+        let (os, rest) =
+            it.split_once('/').unwrap_or(if it == "linux" { (it, "") } else { ("", it) });
+        object(&[("OS", os.into()), ("Architecture", rest.split('/').next().into())])
+    };
+    object(&[
+        ("Constraints", strings(&rules.constraints)),
+        ("Preferences", rules.spread_over.iter().map(spread).collect()),
+        ("MaxReplicas", rules.max_per_node.into()),
+        ("Platforms", rules.platforms.iter().map(platform).collect()),
+    ])
 }
 
 fn container(spec: &ContainersSpec) -> Value {

@@ -107,32 +107,9 @@ pub fn normalize(spec: &Value, names: &dyn Names) -> Result<Value> {
     if MODES.iter().filter(|(key, _)| !spec["Mode"][key].is_null()).count() > 1 {
         return invalid("must specify only one service mode");
     }
-    match mode(&spec) {
-        "replicated" => default(&mut spec["Mode"]["Replicated"]["Replicas"], 1.into()),
-        "replicated-job" => {
-            let job = &mut spec["Mode"]["ReplicatedJob"];
-            default(&mut job["MaxConcurrent"], 1.into());
-            let concurrent = job["MaxConcurrent"].clone();
-            default(&mut job["TotalCompletions"], concurrent);
-        }
-        _ => {}
-    }
-    default(&mut spec["Labels"], object(&[]));
-    for key in ["UpdateConfig", "RollbackConfig"] {
-        if let Some(policy) = spec.get_mut(key).filter(|it| it.is_object()) {
-            default(&mut policy["Parallelism"], 0.into());
-            default(&mut policy["FailureAction"], "pause".into());
-            default(&mut policy["MaxFailureRatio"], 0.into());
-            default(&mut policy["Order"], "stop-first".into());
-        }
-    }
-    if let Some(endpoint) = spec.get_mut("EndpointSpec").filter(|it| it.is_object()) {
-        default(&mut endpoint["Mode"], "vip".into());
-        for port in list_mut(endpoint, "Ports") {
-            default(&mut port["Protocol"], "tcp".into());
-            default(&mut port["PublishMode"], "ingress".into());
-        }
-    }
+
+    normalize_service_fields(&mut spec);
+
     // Before API 1.25, networks were a field of the service.
     let former = spec.as_object_mut().and_then(|fields| fields.shift_remove("Networks"));
     let task = &mut spec["TaskTemplate"];
@@ -146,6 +123,7 @@ pub fn normalize(spec: &Value, names: &dyn Names) -> Result<Value> {
             network["Target"] = id.into();
         }
     }
+
     if let Some(policy) = task.get_mut("RestartPolicy").filter(|it| it.is_object()) {
         default(&mut policy["Condition"], "any".into());
         default(&mut policy["MaxAttempts"], 0.into());
@@ -157,6 +135,38 @@ pub fn normalize(spec: &Value, names: &dyn Names) -> Result<Value> {
         default(&mut mount["Type"], "bind".into());
     }
     Ok(spec)
+}
+
+/// Fills in the defaults outside of `TaskTemplate`.
+fn normalize_service_fields(spec: &mut Value) {
+    match mode(spec) {
+        "replicated" => default(&mut spec["Mode"]["Replicated"]["Replicas"], 1.into()),
+        "replicated-job" => {
+            let job = &mut spec["Mode"]["ReplicatedJob"];
+            default(&mut job["MaxConcurrent"], 1.into());
+            let concurrent = job["MaxConcurrent"].clone();
+            default(&mut job["TotalCompletions"], concurrent);
+        }
+        _ => {}
+    }
+    default(&mut spec["Labels"], object(&[]));
+
+    for key in ["UpdateConfig", "RollbackConfig"] {
+        if let Some(policy) = spec.get_mut(key).filter(|it| it.is_object()) {
+            default(&mut policy["Parallelism"], 0.into());
+            default(&mut policy["FailureAction"], "pause".into());
+            default(&mut policy["MaxFailureRatio"], 0.into());
+            default(&mut policy["Order"], "stop-first".into());
+        }
+    }
+
+    if let Some(endpoint) = spec.get_mut("EndpointSpec").filter(|it| it.is_object()) {
+        default(&mut endpoint["Mode"], "vip".into());
+        for port in list_mut(endpoint, "Ports") {
+            default(&mut port["Protocol"], "tcp".into());
+            default(&mut port["PublishMode"], "ingress".into());
+        }
+    }
 }
 
 /// Adds the defaults that `docker service inspect` requests with `insertDefaults`.

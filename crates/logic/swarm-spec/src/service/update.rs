@@ -96,6 +96,7 @@ pub fn updated(
         keep_anonymous_volumes(&mut sent, &seen);
     }
     keep_mount_order(&mut sent, &seen);
+
     let (mut before, mut after) =
         (Conversion::run(&seen, id, names)?, Conversion::run(&sent, id, names)?);
     if let Some(error) = after.errors.iter().find(|error| !before.errors.contains(error)) {
@@ -103,6 +104,7 @@ pub fn updated(
     }
     keep_dynamic_ports(&mut before.spec, stored);
     keep_dynamic_ports(&mut after.spec, stored);
+
     let json = |spec: &ContainersSpec| {
         serde_json::to_value(spec).expect("a specification serializes to JSON")
     };
@@ -132,6 +134,7 @@ pub fn updated(
     claim_ports(&mut merged, stored, names)?;
     // Older versions dropped the guards of a label.
     smr_model::keep_guards(&mut merged.routes, &after.spec.routes);
+
     let mut definition = plain.clone().into_owned();
     if identity::is_from_swarm_client(running) {
         // The stored health check may have inherited its command from the previous image.
@@ -142,13 +145,9 @@ pub fn updated(
             definition.meta.annotations.insert(DOCKER_REQUEST.to_owned(), sent.to_string());
         }
     } else {
-        let (old, mut new) = (string_map(&seen["Labels"]), string_map(&sent["Labels"]));
-        definition.meta.labels.retain(|key, _| new.contains_key(key));
-        new.retain(|key, value| old.get(key) != Some(value));
-        let escape =
-            |(key, value): (String, String)| (key, smr_docker_spec::escape_template(&value));
-        definition.meta.labels.extend(new.into_iter().map(escape));
+        update_labels(&mut definition, &seen, &sent);
     }
+
     match credentials {
         Some(credentials) => credentials.clone_into(&mut merged.registry_auth),
         // Do not send the previous registry's password to a different registry.
@@ -163,6 +162,7 @@ pub fn updated(
         let iteration = job_iteration(running).saturating_add(1);
         merged.labels.insert(ITERATION_LABEL.to_owned(), iteration.to_string());
     }
+
     edit(&mut definition, &|spec| spec.clone_from(&merged));
     // If this update needs no rollout, keep the rollback's policy in place: restoring the original
     // update policy would itself start a rollout.
@@ -174,8 +174,18 @@ pub fn updated(
             spec.update = containers(running).and_then(|it| it.update.clone())
         });
     }
+
     validate(&definition)?;
     Ok((definition, after.warnings))
+}
+
+/// Applies the client's changes to the service's labels, and leaves the others as they are stored.
+fn update_labels(definition: &mut Definition, seen: &Value, sent: &Value) {
+    let (old, mut new) = (string_map(&seen["Labels"]), string_map(&sent["Labels"]));
+    definition.meta.labels.retain(|key, _| new.contains_key(key));
+    new.retain(|key, value| old.get(key) != Some(value));
+    let escape = |(key, value): (String, String)| (key, smr_docker_spec::escape_template(&value));
+    definition.meta.labels.extend(new.into_iter().map(escape));
 }
 
 /// Checks that no other service has taken a port of the definition that a rollback returns to.
