@@ -190,6 +190,7 @@ fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
     if plan.device.is_empty() {
         return rules_without_device(plan, bridges);
     }
+
     let device = plan.device.as_str();
     let local: Vec<&str> = [device, "lo"]
         .into_iter()
@@ -198,6 +199,7 @@ fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
     let on_other_interface =
         |side| local.iter().fold(Expressions::new(), |rule, name| rule.not_interface(side, name));
     let mut rules = Vec::new();
+
     for cidr in plan.cidrs.iter().filter(|_| plan.device_only) {
         let from_outside = on_other_interface(Side::From).within(Side::From, *cidr);
         rules.push(Rule(
@@ -209,8 +211,10 @@ fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
         let leaving = on_other_interface(Side::To).within(Side::To, *cidr);
         rules.push(Rule("guard", leaving.counter().drop(), "unencrypted packets for the overlay"));
     }
+
     let redirect = Expressions::new().interface(Side::To, device).icmp_redirect();
     rules.push(Rule("guard", redirect.counter().drop(), "advice to go around a relay"));
+
     for side in [Side::From, Side::To] {
         let segments = Expressions::new().interface(side, device).tcp_syn().clamp_mss();
         rules.push(Rule("forward", segments, "segments fit the device"));
@@ -221,7 +225,9 @@ fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
             |bytes| Expressions::new().interface(side, device).tcp_syn().limit_mss(bytes);
         rules.extend(plan.max_segment.map(|it| Rule(chain, segments(it), "segments fit the link")));
     }
+
     rules.extend(published_ports_rule(plan));
+
     for (bridge, set) in sets(plan) {
         let inward = Expressions::new().interface(Side::From, device).interface(Side::To, bridge);
         let outward = Expressions::new().interface(Side::From, bridge).interface(Side::To, device);
@@ -236,6 +242,7 @@ fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
     for bridge in plan.bridges.iter().filter(|bridge| !bridge.allowed_subnets.is_empty()) {
         rules.extend(isolation_rules(device, bridge, bridges));
     }
+
     for cidr in &plan.cidrs {
         let inner = Expressions::new()
             .interface(Side::To, device)

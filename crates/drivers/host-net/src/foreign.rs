@@ -136,6 +136,7 @@ pub(crate) fn ensure_family(
     } else {
         Vec::new()
     };
+
     let target = target_chain(&chains, &rules, tag);
     let is_ours = |rule: &&RuleInfo| {
         rule.comment.as_deref().is_some_and(|text| text.starts_with(&comment_prefix(tag)))
@@ -156,16 +157,19 @@ pub(crate) fn ensure_family(
         }
         let text = rule.comment.as_deref().unwrap_or_default();
         let wanted = comments.iter().any(|comment| comment == text);
-        if !(in_target && !past_terminal && wanted && kept.insert(text.to_owned())) {
+        let is_kept = in_target && !past_terminal && wanted && kept.insert(text.to_owned());
+        if !is_kept {
             changes.push(nft::delete_rule(family, FILTER_TABLE, &rule.chain, rule.handle));
         }
     }
+
     let Some(target) = target else { return delete_outdated(socket, family, changes, outcome) };
     let missing: Vec<_> =
         pairs.iter().zip(&comments).filter(|(_, comment)| !kept.contains(*comment)).collect();
     if missing.is_empty() {
         return delete_outdated(socket, family, changes, outcome);
     }
+
     // Both `nft` and `iptables` print a comment stored in the rule's user data.
     let add = |((from, to), text): (&Pair<'_>, &String)| {
         let rule = to.condition(Side::To, from.condition(Side::From, Expressions::new()));

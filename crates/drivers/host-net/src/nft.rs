@@ -406,6 +406,7 @@ fn read_rule(body: &[u8]) -> Option<RuleInfo> {
         counters: None,
         body: Vec::new(),
     };
+
     let mut ports = ports::Ports::default();
     for (_, element) in attributes(attribute(body, 4).unwrap_or_default()) {
         let name = attribute(element, 1).map(text).unwrap_or_default();
@@ -449,6 +450,7 @@ fn read_rule(body: &[u8]) -> Option<RuleInfo> {
             }
         }
     }
+
     rule.ports = ports.finish();
     Some(rule)
 }

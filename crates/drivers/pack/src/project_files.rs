@@ -65,6 +65,7 @@ impl ProjectFiles {
         let defaults = Self::with_default_names(fs, dir);
         let env = dir.join(".env");
         let access = ComposeFiles::new(fs, dir, decrypt)?;
+
         // Next to plain definitions, `.env` may belong to another program, so parse it only if it
         // sets `COMPOSE_FILE`.
         let line = if fs.is_allowed(&env) && compose.env_files.is_empty() {
@@ -81,6 +82,7 @@ impl ProjectFiles {
             )
         };
         let written = if line.is_some() { read_env()? } else { BTreeMap::new() };
+
         let separator = [&compose.environment, &written]
             .into_iter()
             .find_map(|it| it.get("COMPOSE_PATH_SEPARATOR").filter(|it| !it.is_empty()))
@@ -91,6 +93,7 @@ impl ProjectFiles {
             // One file over the limit is enough for the loader to reject the project.
             Some(names.take(compose.budget.files + 1).map(|name| dir.join(name)).collect())
         };
+
         // The user's shell variable may refer to a different project.
         let from_shell = list(&compose.environment).filter(|paths| {
             if fs.is_confined() {
@@ -102,6 +105,7 @@ impl ProjectFiles {
         let Some(paths) = from_shell.or_else(|| list(&written)).filter(|it| !it.is_empty()) else {
             return Ok(defaults);
         };
+
         for path in &paths {
             let (problem, hint) = if !fs.is_allowed(path) {
                 (
@@ -121,6 +125,7 @@ impl ProjectFiles {
             let issue = issue(Severity::Error, &SourceName::new(source), at, "", &message, hint);
             return Err(Error::Compose { issues: vec![issue.to_string()] });
         }
+
         let mut files = Self { paths, ..Self::default() };
         if directory(fs, &files.paths[0]) != access.dir() {
             files.variables = read_env()?;

@@ -90,6 +90,7 @@ impl<'a> Delivery<'a> {
         let is_finite = !headers::asks_for_stream(request.headers());
         let mut max_idle = if is_replayable { MAX_IDLE } else { MAX_IDLE_WITHOUT_REPLAY };
         let (mut replays, mut unsent) = (0, 0);
+
         loop {
             let mut lease = match self.reuse(max_idle) {
                 Ok(lease) => lease,
@@ -99,6 +100,7 @@ impl<'a> Delivery<'a> {
             let copy = (is_replayable && replays < MAX_REPLAYS).then(|| copy_head(&request));
             lease.set_finite(is_finite);
             let backend = Arc::clone(lease.upstream());
+
             let sending =
                 within(self.route.timeout(is_grpc), upload.as_deref(), lease.send(request));
             // A request that cannot be repeated waits for a node that may only be restarting.
@@ -107,6 +109,7 @@ impl<'a> Delivery<'a> {
             } else {
                 Some(sending.await)
             };
+
             let returned = match result.transpose()? {
                 Some(Ok(response)) => {
                     let has_length = response.body().size_hint().exact().is_some();
@@ -119,6 +122,7 @@ impl<'a> Delivery<'a> {
                 }
                 None => None,
             };
+
             request = match (returned, copy) {
                 (Some(request), _) if unsent < MAX_UNSENT => {
                     unsent += 1;
@@ -130,6 +134,7 @@ impl<'a> Delivery<'a> {
                 }
                 _ => return Err(blame(upload.as_deref())),
             };
+
             // The other pooled connections may be just as stale.
             max_idle = Duration::ZERO;
             // A healthy backend also closes idle connections, and must keep its sticky clients.

@@ -110,6 +110,7 @@ impl Table {
         let header = |(name, value): (&String, &String)| {
             Some((name.parse().ok()?, value.trim().parse().ok()?))
         };
+
         for route in routes {
             let host = host::canonical(&route.host);
             let prefix = Prefix::new(&route.path);
@@ -117,6 +118,7 @@ impl Table {
             if entries.iter().any(|entry| entry.prefix == prefix && entry.object != route.object) {
                 continue;
             }
+
             let sibling = entries.first().or_else(|| previous.hosts.get(&host)?.first());
             let metrics = sibling
                 .map_or_else(|| Arc::new(HostMetrics::new(&host)), |it| Arc::clone(&it.metrics));
@@ -162,6 +164,7 @@ impl Table {
                 metrics,
             }));
         }
+
         for (host, entries) in hosts {
             table
                 .checked

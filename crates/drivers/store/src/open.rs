@@ -102,9 +102,10 @@ fn reconcile(
             what: "the snapshot that precedes the log is missing",
         });
     }
-    if index(applied_end) < index(purged)
-        || (index(applied_end) < index(snapshot_end) && index(last) < index(snapshot_end))
-    {
+
+    let needs_snapshot = index(applied_end) < index(purged)
+        || (index(applied_end) < index(snapshot_end) && index(last) < index(snapshot_end));
+    if needs_snapshot {
         let (_, path) = snapshot.as_ref().ok_or_else(|| OpenError::Damaged {
             file: dir.snapshots(),
             offset: 0,
@@ -112,6 +113,7 @@ fn reconcile(
         })?;
         load(applied, path).map_err(open_error)?;
     }
+
     // A restored snapshot, or one installed just before a crash, may be ahead of the whole log.
     if let Some(end) = snapshot_end
         && index(last) < end.index + 1
@@ -119,6 +121,7 @@ fn reconcile(
         durably(|done| wal.purge(end, done))
             .map_err(|source| OpenError::Io { file: dir.wal(), source })?;
     }
+
     // A snapshot contains only committed entries, but the log persists the commit point only with
     // the next append. Advance the commit point to the snapshot; otherwise consensus would purge
     // entries before applying them.

@@ -415,23 +415,8 @@ impl Store {
         let election = u64::try_from(options.election_timeout.as_millis())?;
         let applied_index = applied.head().marker.last_applied.map_or(0, |id| id.index);
         let cluster = Arc::new(Cluster::new(options, applied_index));
-        let config = openraft::Config {
-            cluster_name: "smr".to_owned(),
-            // The `election` module starts elections and sends heartbeats. These times only bound
-            // how long a vote or the confirmation of a read may take, and how long votes are
-            // refused after a heartbeat. openraft wants them in this order.
-            enable_elect: false,
-            enable_heartbeat: false,
-            heartbeat_interval: election.max(3) - 2,
-            election_timeout_min: election.max(3) - 1,
-            election_timeout_max: election.max(3),
-            install_snapshot_timeout: 60_000,
-            snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
-            max_payload_entries: 64,
-            snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: options.keep_entries,
-            ..openraft::Config::default()
-        };
+        let config = raft_config(options, election);
+
         let housekeeper = Arc::new(Housekeeping::new(options, &wal, &snapshots));
         let state_machine = StateMachine {
             wal: Arc::clone(&wal),
@@ -456,6 +441,7 @@ impl Store {
             state_machine,
         )
         .await?;
+
         let (proposals, inbox) = mpsc::channel(PROPOSAL_QUEUE_SIZE);
         let space = DiskSpace {
             dir: options.dir.clone(),
@@ -469,6 +455,7 @@ impl Store {
             bytes_in_flight: AtomicU64::new(0),
         });
         let (read_requests, read_inbox) = mpsc::channel(PROPOSAL_QUEUE_SIZE);
+
         let mut tasks = JoinSet::new();
         tasks.spawn(proposer::run(Arc::clone(&forwarder), inbox));
         tasks.spawn(read_index::run(Arc::clone(&forwarder), read_inbox));
@@ -488,6 +475,7 @@ impl Store {
             Arc::clone(&housekeeper),
             proposals.downgrade(),
         ));
+
         let copy = LocalCopy::Applied(Arc::clone(&applied));
         let inner = Inner {
             raft,
@@ -591,6 +579,27 @@ impl Store {
             Response::Done { revision } => Ok(revision),
             Response::Txn(_) | Response::Lease(_) => Err(Error::BadMessage),
         }
+    }
+}
+
+/// Returns openraft's configuration. `election` is the election timeout in milliseconds.
+fn raft_config(options: &Options, election: u64) -> openraft::Config {
+    openraft::Config {
+        cluster_name: "smr".to_owned(),
+        // The `election` module starts elections and sends heartbeats. These times only bound
+        // how long a vote or the confirmation of a read may take, and how long votes are
+        // refused after a heartbeat. openraft wants them in this order.
+        enable_elect: false,
+        enable_heartbeat: false,
+        heartbeat_interval: election.max(3) - 2,
+        election_timeout_min: election.max(3) - 1,
+        election_timeout_max: election.max(3),
+        install_snapshot_timeout: 60_000,
+        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
+        max_payload_entries: 64,
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: options.keep_entries,
+        ..openraft::Config::default()
     }
 }
 

@@ -180,22 +180,10 @@ fn host_config(
     replica: &str,
     plain: HostConfig,
 ) -> HostConfig {
-    let mut bindings: HashMap<String, Option<Vec<ApiPortBinding>>> = HashMap::new();
-    for port in &spec.ports {
-        let Some(host) = port.host else { continue };
-        let key = format!("{}/{}", port.container, port.protocol.as_str());
-        let binding = ApiPortBinding {
-            host_ip: non_empty_text(&port.host_ip),
-            host_port: Some(match (host, port.host_range) {
-                (_, Some((first, last))) => format!("{first}-{last}"),
-                (0, None) => String::new(),
-                (host, None) => host.to_string(),
-            }),
-        };
-        bindings.entry(key).or_default().get_or_insert_default().push(binding);
-    }
+    let bindings = api_port_bindings(spec);
     let options = &spec.options;
     let is_on_bridge_only = user_networks(spec).is_empty();
+
     HostConfig {
         network_mode: mode,
         links: non_empty_list(&options.links).filter(|_| is_on_bridge_only),
@@ -242,6 +230,24 @@ fn host_config(
         }),
         ..plain
     }
+}
+
+fn api_port_bindings(spec: &EngineSpec) -> HashMap<String, Option<Vec<ApiPortBinding>>> {
+    let mut bindings: HashMap<String, Option<Vec<ApiPortBinding>>> = HashMap::new();
+    for port in &spec.ports {
+        let Some(host) = port.host else { continue };
+        let key = format!("{}/{}", port.container, port.protocol.as_str());
+        let binding = ApiPortBinding {
+            host_ip: non_empty_text(&port.host_ip),
+            host_port: Some(match (host, port.host_range) {
+                (_, Some((first, last))) => format!("{first}-{last}"),
+                (0, None) => String::new(),
+                (host, None) => host.to_string(),
+            }),
+        };
+        bindings.entry(key).or_default().get_or_insert_default().push(binding);
+    }
+    bindings
 }
 
 /// Returns `hostConfig` with only the allowed keys, whatever version stored the definition.

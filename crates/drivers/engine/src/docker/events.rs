@@ -103,31 +103,16 @@ impl Filter {
             .and_then(|nanos| Timestamp::from_nanosecond(nanos).ok())
             .or_else(|| Timestamp::from_second(message.time?).ok())?;
         let text = |key: &str| attributes.get(key).cloned().unwrap_or_default();
+
         match message.typ? {
             EventMessageTypeEnum::CONTAINER if self.owner.owns(&attributes) => {
                 let id = actor.id?;
-                let kind = match action.as_str() {
-                    "create" => EngineEventKind::Created,
-                    "start" => EngineEventKind::Started,
-                    "kill" => EngineEventKind::Signalled,
-                    "die" => EngineEventKind::Died(text("exitCode").parse().unwrap_or(-1)),
-                    "oom" => EngineEventKind::OutOfMemory,
-                    "destroy" => EngineEventKind::Removed,
-                    "pause" => EngineEventKind::Paused,
-                    "unpause" => EngineEventKind::Unpaused,
-                    health if health.starts_with("health_status") => {
-                        EngineEventKind::Health(match health.rsplit(": ").next() {
-                            Some("healthy") => Health::Healthy,
-                            Some("unhealthy") => Health::Unhealthy,
-                            _ => Health::Starting,
-                        })
-                    }
-                    _ => return None,
-                };
+                let kind = container_event_kind(&action, &text("exitCode"))?;
                 match kind {
                     EngineEventKind::Removed => self.owned_ids.remove(&id),
                     _ => self.owned_ids.insert(id.clone()),
                 };
+
                 let ownership = Ownership::from_labels(&attributes);
                 // The `name` label shadows the `name` attribute. They are equal for main
                 // containers; an init container's name is derived from its role.
@@ -167,4 +152,26 @@ impl Filter {
             _ => None,
         }
     }
+}
+
+fn container_event_kind(action: &str, exit_code: &str) -> Option<EngineEventKind> {
+    let kind = match action {
+        "create" => EngineEventKind::Created,
+        "start" => EngineEventKind::Started,
+        "kill" => EngineEventKind::Signalled,
+        "die" => EngineEventKind::Died(exit_code.parse().unwrap_or(-1)),
+        "oom" => EngineEventKind::OutOfMemory,
+        "destroy" => EngineEventKind::Removed,
+        "pause" => EngineEventKind::Paused,
+        "unpause" => EngineEventKind::Unpaused,
+        health if health.starts_with("health_status") => {
+            EngineEventKind::Health(match health.rsplit(": ").next() {
+                Some("healthy") => Health::Healthy,
+                Some("unhealthy") => Health::Unhealthy,
+                _ => Health::Starting,
+            })
+        }
+        _ => return None,
+    };
+    Some(kind)
 }

@@ -136,6 +136,7 @@ pub(super) fn classify(endpoint: &Endpoint, context: &OperationContext, error: A
         };
         return Error::Unavailable { endpoint: endpoint.to_string(), source };
     }
+
     let (status, message) = match error {
         ApiError::DockerResponseServerError { status_code, message } => (status_code, message),
         ApiError::DockerStreamError { error } => (500, error),
@@ -143,12 +144,14 @@ pub(super) fn classify(endpoint: &Endpoint, context: &OperationContext, error: A
             return Error::Other { operation: context.operation.clone(), source: Box::new(other) };
         }
     };
+
     let lower = message.to_lowercase();
     let conflict = |conflict| Error::Conflict {
         operation: context.operation.clone(),
         conflict,
         source: Some(message_source(message.clone())),
     };
+
     if let Some(port) = port_in_use(&lower) {
         return conflict(Conflict::Port(port));
     }
@@ -161,6 +164,7 @@ pub(super) fn classify(endpoint: &Endpoint, context: &OperationContext, error: A
     if let Some(image) = context.image.as_ref().filter(|_| contains_any(&lower, &WRONG_PLATFORM)) {
         return Error::WrongPlatform { image: image.clone(), source: message_source(message) };
     }
+
     match status {
         404 => match &context.image {
             Some(image) if lower.contains("no such image") => {

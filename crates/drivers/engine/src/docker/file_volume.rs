@@ -158,6 +158,38 @@ fn is_old(name: &str, now: Timestamp) -> bool {
     created.is_some_and(|created: i64| now.as_second() - created > LEFTOVER_AGE_SECS)
 }
 
+/// Returns the directories and files of a file volume, which are named by their positions.
+fn file_volume_entries(
+    spec: &EngineSpec,
+    files: &[(&ContainerFile, bool)],
+) -> (Vec<String>, Vec<ContainerFile>) {
+    let number = |(index, (file, _)): (usize, &(&ContainerFile, bool))| ContainerFile {
+        path: index.to_string(),
+        ..(*file).clone()
+    };
+    let mut numbered: Vec<ContainerFile> = files.iter().enumerate().map(number).collect();
+    let mut directories: Vec<String> = (0..spec.directories.len()).map(directory_name).collect();
+
+    for (index, it) in spec.directories.iter().enumerate() {
+        let relocate = |file: &ContainerFile| ContainerFile {
+            path: format!("{}/{}", directory_name(index), file.path),
+            ..file.clone()
+        };
+        numbered.extend(it.files.iter().map(relocate));
+
+        let [of_files, of_directories] = mount_points_in(spec, it);
+        let in_volume = |path: &str| format!("{}/{path}", directory_name(index));
+        let empty_file = |path| ContainerFile { path, ..ContainerFile::default() };
+        numbered.extend(of_files.into_iter().map(in_volume).map(empty_file));
+        directories.extend(of_directories.into_iter().map(in_volume));
+    }
+    (directories, numbered)
+}
+
+fn directory_name(index: usize) -> String {
+    format!("directory-{index}")
+}
+
 impl DockerEngine {
     /// Moves the files of `spec` that cannot be copied into a new volume. Returns the spec with
     /// mounts in their place and the volume's name, or `None` if all files can be copied.
@@ -178,6 +210,7 @@ impl DockerEngine {
         if files.is_empty() && spec.directories.is_empty() {
             return Ok(None);
         }
+
         let limit = self.connection.limits.write;
         let name = new_name();
         let mut labels: HashMap<String, String> = self.owner.labels().into_iter().collect();
@@ -194,33 +227,15 @@ impl DockerEngine {
                 async move { api.docker.create_volume(body).await }
             })
             .await?;
-        let number = |(index, (file, _)): (usize, &(&ContainerFile, bool))| ContainerFile {
-            path: index.to_string(),
-            ..(*file).clone()
-        };
-        let mut numbered: Vec<ContainerFile> = files.iter().enumerate().map(number).collect();
-        let directory = |index: usize| format!("directory-{index}");
-        let directories: Vec<String> = (0..spec.directories.len()).map(directory).collect();
-        let mut all_directories = directories.clone();
-        for (index, it) in spec.directories.iter().enumerate() {
-            let relocate = |file: &ContainerFile| ContainerFile {
-                path: format!("{}/{}", directory(index), file.path),
-                ..file.clone()
-            };
-            numbered.extend(it.files.iter().map(relocate));
 
-            let [of_files, of_directories] = mount_points_in(spec, it);
-            let in_volume = |path: &str| format!("{}/{path}", directory(index));
-            let empty_file = |path| ContainerFile { path, ..ContainerFile::default() };
-            numbered.extend(of_files.into_iter().map(in_volume).map(empty_file));
-            all_directories.extend(of_directories.into_iter().map(in_volume));
-        }
+        let (directories, numbered) = file_volume_entries(spec, &files);
         if let Err(error) =
-            self.fill_volume(context, &name, &spec.image, &all_directories, &numbered).await
+            self.fill_volume(context, &name, &spec.image, &directories, &numbered).await
         {
             self.clear_file_volume(&name).await;
             return Err(error);
         }
+
         for (index, (file, read_only)) in files.into_iter().enumerate() {
             shelved.mounts.push(Mount {
                 kind: MountKind::Bind,
@@ -231,7 +246,8 @@ impl DockerEngine {
                 ..Mount::default()
             });
         }
-        for (directory, it) in directories.iter().zip(&spec.directories) {
+        for (index, it) in spec.directories.iter().enumerate() {
+            let directory = directory_name(index);
             shelved.mounts.push(Mount {
                 kind: MountKind::Bind,
                 source: format!("{}/{}/{directory}", volume.mountpoint, files::PRIVATE_DIR),

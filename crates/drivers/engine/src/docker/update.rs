@@ -25,6 +25,7 @@ impl DockerEngine {
         if !is_name(id) {
             return Err(context.refused("invalid container name"));
         }
+
         let (connection, limit) = (&self.connection, self.connection.limits.write);
         let found = connection
             .call(&context, limit, |api| async move {
@@ -35,6 +36,7 @@ impl DockerEngine {
         if !self.owner.owns(&sorted(config.labels)) {
             return Err(context.not_ours());
         }
+
         let wanted = create_body(spec, Default::default(), None, HashMap::new()).host_config;
         let limits =
             changed_limits(&found.host_config.unwrap_or_default(), wanted.unwrap_or_default());
@@ -45,6 +47,7 @@ impl DockerEngine {
             };
             connection.call(&context, limit, update).await?;
         }
+
         let version = connection.api().await?.version.max(ApiVersion::MANY_NETWORKS);
         let mut wanted = network_plan(spec, version).at_creation;
         let mut joined = found.network_settings.and_then(|it| it.networks).unwrap_or_default();
@@ -53,38 +56,53 @@ impl DockerEngine {
         for networks in [&mut wanted, &mut joined] {
             networks.retain(|name, _| !matches!(name.as_str(), "bridge" | "host" | "none"));
         }
+
         let implicit =
             [id.get(..12).unwrap_or(id), &config.hostname.unwrap_or_default()].map(str::to_owned);
         for (network, settings) in &joined {
             let has_options = spec.options.network_options.contains_key(network);
-            if wanted.get(network).is_some_and(|it| {
+            let is_unchanged = wanted.get(network).is_some_and(|it| {
                 aliases(it, &implicit) == aliases(settings, &implicit)
                     && (!has_options || has_options_of(settings, it))
-            }) {
+            });
+            if is_unchanged {
                 wanted.remove(network);
                 continue;
             }
-            let context = OperationContext::network("leave", network);
-            connection
-                .call(&context, limit, |api| async move {
-                    let request =
-                        NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
-                    api.docker.disconnect_network(network, request).await
-                })
-                .await?;
+            self.disconnect_endpoint(id, network).await?;
         }
+
         for (network, settings) in &wanted {
-            let context = OperationContext::network("join", network);
-            connection
-                .call(&context, limit, |api| async move {
-                    let endpoint_config = Some(settings.clone());
-                    let request =
-                        NetworkConnectRequest { container: id.to_owned(), endpoint_config };
-                    api.docker.connect_network(network, request).await
-                })
-                .await?;
+            self.connect_endpoint(id, network, settings).await?;
         }
         Ok(())
+    }
+
+    async fn disconnect_endpoint(&self, id: &str, network: &str) -> Result<(), Error> {
+        let context = OperationContext::network("leave", network);
+        self.connection
+            .call(&context, self.connection.limits.write, |api| async move {
+                let request =
+                    NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
+                api.docker.disconnect_network(network, request).await
+            })
+            .await
+    }
+
+    async fn connect_endpoint(
+        &self,
+        id: &str,
+        network: &str,
+        settings: &EndpointSettings,
+    ) -> Result<(), Error> {
+        let context = OperationContext::network("join", network);
+        self.connection
+            .call(&context, self.connection.limits.write, |api| async move {
+                let endpoint_config = Some(settings.clone());
+                let request = NetworkConnectRequest { container: id.to_owned(), endpoint_config };
+                api.docker.connect_network(network, request).await
+            })
+            .await
     }
 }
 

@@ -4,7 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use smr_model::{EngineSpec, EngineState, MountKind, spec::is_emptied};
 
-use super::{MemoryEngine, Program, source, world::SimulatedContainer};
+use super::{
+    MemoryEngine, Program, source,
+    world::{SimulatedContainer, World},
+};
 use crate::{
     error::{Conflict, Error},
     ownership::Ownership,
@@ -13,6 +16,22 @@ use crate::{
 
 fn describe(id_or_name: &str) -> String {
     format!("container `{id_or_name}`")
+}
+
+fn create_and_seed_volumes(world: &mut World, spec: &EngineSpec) {
+    for mount in spec.mounts.iter().filter(|mount| mount.kind == MountKind::Volume) {
+        world.volumes.entry(mount.source.clone()).or_default().name = mount.source.clone();
+        let seed = spec.seeds.iter().find(|seed| seed.target == mount.target);
+        if let Some(seed) = seed.filter(|_| !mount.must_exist)
+            && !world.written.contains(&mount.source)
+        {
+            let files = seed.files.iter().map(|it| (it.path.clone(), it.bytes().into_owned()));
+            world.files.entry(mount.source.clone()).or_default().extend(files);
+        }
+        if !mount.read_only {
+            world.written.insert(mount.source.clone());
+        }
+    }
 }
 
 impl MemoryEngine {
@@ -41,6 +60,7 @@ impl MemoryEngine {
         if spec.files.iter().any(|f| !f.path.starts_with('/') || f.path.contains("/../")) {
             return Err(Error::Refused { operation, source: source("invalid file path") });
         }
+
         let mut world = self.world();
         if !world.images.contains(&spec.image) {
             return Err(Error::ImageMissing { image: spec.image.clone(), source: None });
@@ -53,19 +73,9 @@ impl MemoryEngine {
         if let Some(missing) = networks.iter().find(|name| !world.networks.contains_key(*name)) {
             return Err(Error::NotFound { what: format!("network `{missing}`"), source: None });
         }
-        for mount in spec.mounts.iter().filter(|mount| mount.kind == MountKind::Volume) {
-            world.volumes.entry(mount.source.clone()).or_default().name = mount.source.clone();
-            let seed = spec.seeds.iter().find(|seed| seed.target == mount.target);
-            if let Some(seed) = seed.filter(|_| !mount.must_exist)
-                && !world.written.contains(&mount.source)
-            {
-                let files = seed.files.iter().map(|it| (it.path.clone(), it.bytes().into_owned()));
-                world.files.entry(mount.source.clone()).or_default().extend(files);
-            }
-            if !mount.read_only {
-                world.written.insert(mount.source.clone());
-            }
-        }
+
+        create_and_seed_volumes(&mut world, spec);
+
         let id = world.next_id();
         let now = world.now();
         let mut labels = spec.labels.clone();
@@ -82,11 +92,13 @@ impl MemoryEngine {
             mounts: spec.mounts.iter().filter(|it| it.kind != MountKind::Tmpfs).cloned().collect(),
             ..Default::default()
         };
+
         let arranged = world.programs.get(&spec.name).or_else(|| world.programs.get(&spec.image));
         let words = [&spec.entrypoint, &spec.command].into_iter().filter(|it| !is_emptied(it));
         let command: Vec<String> = words.flatten().cloned().collect();
         let program = arranged.cloned();
         let program = program.or_else(|| Program::from_command(&command, &spec.files));
+
         let simulated = SimulatedContainer {
             container,
             spec: spec.clone(),

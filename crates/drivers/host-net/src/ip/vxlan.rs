@@ -72,6 +72,7 @@ impl RouteNetlink {
             vxlan.peers.iter().map(|peer| (peer.gateway, peer.mac.to_vec())).collect();
         let mut forwards: BTreeSet<(IpAddr, Vec<u8>)> =
             vxlan.peers.iter().map(|peer| (peer.remote, peer.mac.to_vec())).collect();
+
         for bridge in [false, true] {
             let family = if bridge { AddressFamily::Bridge } else { AddressFamily::Unspec };
             let request = self.handle.neighbours().get().set_address_family(family);
@@ -80,6 +81,7 @@ impl RouteNetlink {
                 .try_collect()
                 .await
                 .map_err(|error| netlink_error("list neighbours", error))?;
+
             let set = if bridge { &mut forwards } else { &mut neighbours };
             for message in found.into_iter().filter(|message| message.header.ifindex == link.index)
             {
@@ -97,6 +99,7 @@ impl RouteNetlink {
                 outcome.changes.push(format!("neighbour `{address}` deleted"));
             }
         }
+
         for (gateway, mac) in neighbours {
             let request = self
                 .handle
@@ -110,6 +113,7 @@ impl RouteNetlink {
                 .map_err(|error| netlink_error(format!("add neighbour `{gateway}`"), error))?;
             outcome.changes.push(format!("neighbour `{gateway}` added"));
         }
+
         for (remote, mac) in forwards {
             let request = self
                 .handle

@@ -248,6 +248,7 @@ impl Table {
         let (before, after) = (&differing(before, after), &differing(after, before));
         let new: Vec<&Ipv4Addr> = after.keys().filter(|it| !before.contains_key(it)).collect();
         let removed: Vec<&Ipv4Addr> = before.keys().filter(|it| !after.contains_key(it)).collect();
+
         let mut changes = Vec::new();
         let chains = new.iter().map(|it| nft::add_regular_chain(INET, table, &chain(it)));
         changes.extend(chains);
@@ -260,6 +261,7 @@ impl Table {
                 changes.extend(self.replace_rule(map_id, address, service, is_empty));
             }
         }
+
         changes.extend(self.diff_elements(
             &FROM_HOST,
             &chains_of(before, |_| true),
@@ -274,14 +276,17 @@ impl Table {
                 &chains_of(after, is_in),
             ));
         }
+
         let plain = |services: &BTreeMap<Ipv4Addr, Service>| -> BTreeMap<Vec<u8>, Option<String>> {
             services.keys().map(|address| (octets(address), None)).collect()
         };
         changes.extend(self.diff_elements(&ADDRESSES, &plain(before), &plain(after)));
+
         let left = local_before.difference(&local_after).map(pair);
         changes.extend(nft::remove_members(INET, table, &HAIRPIN_PAIRS, left));
         let joined = local_after.difference(&local_before).map(|replica| (pair(replica), None));
         changes.extend(nft::add_members(INET, table, &HAIRPIN_PAIRS, joined, None));
+
         let is_new = |address: &Ipv4Addr| {
             before.get(address).is_none_or(|service| !service.replicas.is_empty())
         };
@@ -291,6 +296,7 @@ impl Table {
             .map(|(address, _)| (octets(address), None))
             .collect();
         changes.extend(nft::add_members(INET, table, &WAITING, waiting, Some(NO_REPLICA_GRACE)));
+
         for address in removed {
             changes.push(nft::flush_chain(INET, table, &chain(address)));
             changes.push(nft::delete_chain(INET, table, &chain(address)));

@@ -57,6 +57,7 @@ impl Flow {
             }
             _ => return None,
         };
+
         let transport = packet.get(ip..)?;
         let ports: [u8; 4] = transport.get(..4)?.try_into().ok()?;
         let mut flow = Self {
@@ -71,6 +72,7 @@ impl Flow {
             acknowledged: 0,
             flags: 0,
         };
+
         match protocol {
             TCP if transport.len() >= 20 => {
                 let length = usize::from(transport[12] >> 4) * 4;
@@ -101,6 +103,7 @@ impl Flow {
             }
             _ => return None,
         }
+
         flow.segment_len = packet.len() - flow.header_len;
         Some(flow)
     }

@@ -122,6 +122,7 @@ fn read_segment(
 ) -> Result<Replayed, OpenError> {
     let damaged = |offset: u64, what| OpenError::Damaged { file: path.to_owned(), offset, what };
     let failed = |source| OpenError::Io { file: path.to_owned(), source };
+
     let mut buffer = Vec::new();
     reader.read(0, HEADER_BYTES as usize, &mut buffer).map_err(failed)?;
     let header = read_header(&buffer).map_err(|fault| match fault {
@@ -133,6 +134,7 @@ fn read_segment(
     if header.sequence != sequence {
         return Err(damaged(16, "file was renamed"));
     }
+
     let mut at = HEADER_BYTES;
     let (mut last_frame, mut entries_end) = (at, at);
     let mut max_index = None;
@@ -164,12 +166,14 @@ fn read_segment(
                 Record::Committed(id) => index.committed = index.committed.max(Some(id)),
             }
         }
+
         last_frame = at;
         at = start + buffer.len() as u64;
         if !buffer.is_empty() {
             entries_end = at;
         }
     }
+
     if reader.has_frame_after(header.salt, at).map_err(failed)? {
         return Err(damaged(at, "checksum mismatch followed by intact records"));
     }
