@@ -219,6 +219,7 @@ impl Executor {
         let failed = |error| action_error(&error);
         self.wait_for_resolver(key, &spec).await?;
         let _turn = acquire_permit(&self.operations).await?;
+
         let owner = engine.owner();
         let ownership = Ownership {
             cluster: owner.cluster.clone(),
@@ -228,6 +229,7 @@ impl Executor {
             spec_hash: hash.clone(),
             generation,
         };
+
         self.network.borrow().configure(key, &mut spec);
         self.network.borrow().hide_own_names(&self.control, &key.group, &mut spec);
         spec.image = self.images.release_image(key, Some(generation), &spec.image).await?;
@@ -236,6 +238,7 @@ impl Executor {
         {
             spec.image = name;
         }
+
         // Seeds and the files of the image would fill an empty volume.
         let deleted = check_start(&self.control, engine, key, &spec.mounts).await?;
         for mount in spec.mounts.iter_mut().filter(|mount| deleted.contains(&mount.source)) {
@@ -251,8 +254,10 @@ impl Executor {
             refuse_empty_start(&self.control, engine, key, (&spec, generation), &of_image).await?;
             volumes::refuse_unprepared(&self.control, key, &of_image)?;
         }
+
         let shares: Vec<_> = spec.mounts.iter().filter(|it| it.is_share).cloned().collect();
         volumes::check_volumes_exist(engine, key, &shares).await?;
+
         // The scratch volumes of an operation must not replace the replica's in its record of seeds.
         let first_seeds = if spec.labels.contains_key(crate::helpers::LABEL) {
             Default::default()
@@ -269,11 +274,13 @@ impl Executor {
             }
             Err(error) => return Err(volumes::creation_error(key, &spec, error)),
         };
+
         self.volume_seeds.record_copied(key, first_seeds).await;
         self.shares.check(&self.control, engine, key, &spec, &id).await?;
         if role == smr_engine::Role::Main {
             crate::kept_files::restore(&self.control, engine, key, &id).await?;
         }
+
         // A container that is not started at once is not inspected otherwise.
         let details = self.inspect(&id).await.as_ref().map(container_details).unwrap_or_default();
         Ok(ObservedContainer {
@@ -337,6 +344,7 @@ impl Executor {
     ) -> Result<Outcome, ActionError> {
         let engine = self.engine.as_ref();
         let failed = |error| action_error(&error);
+
         match action {
             Action::Pull { image, auth, from_registry, if_missing, .. } => {
                 if if_missing && self.images.is_present(key, &image).await? {

@@ -102,6 +102,7 @@ impl Agent {
             disk,
             copies,
         } = options;
+
         let stop = CancellationToken::new();
         let debug = DebugLog::default();
         let (messages, inbox) = mpsc::unbounded_channel();
@@ -112,15 +113,18 @@ impl Agent {
         let (desired, desired_rx) = watch::channel(infrastructure::Desired::default());
         let (networks_tx, networks) = watch::channel(Networks::new());
         let (network_changed, network_changes) = watch::channel(());
+
         let (revision, kvs) = read_all(&control)?;
         let (id, name) = (control.node_id(), control.node_name().to_owned());
         let records = Records(control.clone());
         let controller = Controller::new(id, &name, revision, &kvs, &records);
         drop(kvs);
+
         let tidy_logs = stop
             .clone()
             .run_until_cancelled_owned(past_logs.clone().keep_tidy(control.clone(), disk.space()));
         volume_seeds.retain(controller.statuses().map(|(key, _)| key));
+
         let (needed, needed_networks) = watch::channel(BTreeSet::new());
         let (volumes, queries) = watch::channel(VolumeQuery::default());
         let lister = VolumeLister { engine: Arc::clone(&engine), control: control.clone() };
@@ -128,6 +132,7 @@ impl Agent {
         let local_endpoints = publisher.subscribe();
         let published_ports = PublishedPorts::new(controller.statuses());
         let host_ports = published_ports.subscribe();
+
         let reconciler = Reconciler {
             engine: Arc::clone(&engine),
             host,
@@ -136,11 +141,13 @@ impl Agent {
             networks: networks_tx,
             network_changes: network_changes.clone(),
         };
+
         let images = Arc::new(
             ImageSource::new(control.clone(), Arc::clone(&engine), images).with_disk(disk.clone()),
         );
         let monitor_disk =
             stop.clone().run_until_cancelled_owned(Arc::clone(&images).monitor_disk());
+
         let (jobs_control, logs) = (control.clone(), past_logs.clone());
         let deps = LoopDependencies {
             control,
@@ -163,6 +170,7 @@ impl Agent {
             volume_seeds,
         };
         let control_loop = ControlLoop::new(controller, deps);
+
         let jobs = Arc::new(crate::jobs::Jobs {
             control: jobs_control,
             runner: control_loop.runner(),
@@ -177,6 +185,7 @@ impl Agent {
         let receiver = crate::CopyReceiver(Arc::clone(&jobs));
         let jobs = jobs.run(engine_status.clone(), stop.clone());
         let one_offs = OneOffs(Arc::new(control_loop.runner()));
+
         let (all_networks_tx, all_networks) = watch::channel(Networks::new());
         let follow_networks = stop.clone().run_until_cancelled_owned(crate::all_networks::run(
             Arc::clone(&engine),
@@ -185,6 +194,7 @@ impl Agent {
             networks.clone(),
             all_networks_tx,
         ));
+
         let tasks = vec![
             tokio::spawn(async { follow_networks.await.unwrap_or_default() }),
             tokio::spawn(jobs),
@@ -195,6 +205,7 @@ impl Agent {
             tokio::spawn(lister.run(queries, stop.clone())),
             tokio::spawn(control_loop.run(inbox, stop.clone())),
         ];
+
         Ok(Self {
             stop,
             tasks,

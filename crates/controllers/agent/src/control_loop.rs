@@ -131,6 +131,7 @@ impl ControlLoop {
         let mut caught_up = std::pin::pin!(caught_up(self.deps.control.store().clone()));
         let mut resync =
             tokio::time::interval_at(Instant::now() + RESYNC_INTERVAL, RESYNC_INTERVAL);
+
         let (needs_quorum, is_needed) = watch::channel(false);
         let (standing, mut quorum) = watch::channel(Quorum::Unconfirmed);
         self.controller.set_quorum(Quorum::Unconfirmed);
@@ -146,6 +147,7 @@ impl ControlLoop {
             engine_status,
             quorum.clone(),
         ));
+
         loop {
             // Apply all queued messages before planning.
             while let Ok(message) = inbox.try_recv() {
@@ -154,6 +156,7 @@ impl ControlLoop {
             self.reconcile();
             let has_writers = self.controller.has_sole_writers();
             needs_quorum.send_if_modified(|it| std::mem::replace(it, has_writers) != has_writers);
+
             let (wake, list) = (self.wake_at(), self.list_at);
             tokio::select! {
                 () = stop.cancelled() => break,
@@ -191,6 +194,7 @@ impl ControlLoop {
                 }
             }
         }
+
         storage_tasks.shutdown().await;
         self.finish(inbox).await;
     }

@@ -177,6 +177,7 @@ impl ImageSource {
                 message: format!("the build `{image}` is unavailable: {why}; `smrctl apply --build` sends it again"),
             });
         }
+
         let existing =
             local_name(&*self.engine, image).await.map_err(|error| action_error(&error))?;
         // As on a single engine, a Docker client needs no login to run an image that is present.
@@ -187,6 +188,7 @@ impl ImageSource {
         });
         let tagged = tagged.filter(|it| is_from_docker || it.registry_digest.is_empty());
         let pushed = tagged.as_ref().filter(|it| it.registry_digest.is_empty());
+
         let from_registry = needed.from_registry && !is_image_id(image);
         let may_copy = |error: &Error| is_from_docker || may_copy_from_peers(image, error);
         let mut pull_error = None;
@@ -201,6 +203,7 @@ impl ImageSource {
                 Err(error) => pull_error = Some(action_error(&error)),
             }
         }
+
         let mut wrong_platform = None;
         let why = match self.copy(needed, tagged.as_ref(), progress).await {
             Ok(CopyOutcome::Copied) => return Ok(()),
@@ -210,6 +213,7 @@ impl ImageSource {
             }
             Err(why) => format!("; copying it from another node failed: {why}"),
         };
+
         let Some(mut pull_error) = pull_error else {
             if from_registry && self.pull(needed, progress).await.is_ok() {
                 return Ok(());
@@ -249,6 +253,7 @@ impl ImageSource {
         if local_name(&*self.engine, image).await.map_err(|error| error_chain(&error))?.is_some() {
             return Ok(CopyOutcome::Copied);
         }
+
         let ReplicaKey { group, name, .. } = needed.replica;
         let query = ImageQuery {
             image: image.to_owned(),
@@ -262,6 +267,7 @@ impl ImageSource {
         }
         let is_held = pushed.is_some() && !self.is_from_docker(needed.replica).await;
         let pushed = pushed.map(PushedImage::pinned_digest);
+
         let failed = |error: Error| error_chain(&error);
         let machine = self.engine.info().await.map_err(failed)?.arch;
         let object = self.control.object(&needed.replica.object()).await.ok().flatten();
@@ -270,6 +276,7 @@ impl ImageSource {
             emulated_architectures(&self.control.node_architectures().unwrap_or_default());
         let abilities =
             Abilities { machine: &machine, emulated: &emulated, declared_platforms: declared };
+
         'choose: while let Some(Choice { holders, warning }) =
             choose(image, &abilities.usable(&found), pushed)
         {
@@ -292,6 +299,7 @@ impl ImageSource {
                     }
                     Ok::<_, String>(None)
                 };
+
                 match copied.await {
                     Ok(None) => {
                         self.record_fetch(image, before, false).await;
@@ -314,6 +322,7 @@ impl ImageSource {
             }
             return Err(failures.join("; "));
         }
+
         let Some(foreign) = architecture::all(&found).next() else {
             return Ok(CopyOutcome::Missing);
         };

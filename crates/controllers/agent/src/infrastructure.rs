@@ -75,6 +75,7 @@ impl Desired {
         let cluster = &network.cluster;
         let used_volumes = used_volumes.clone();
         let mut desired = Self { is_loaded: true, used_volumes, ..Self::default() };
+
         for key in unreadable {
             match key.kind {
                 Kind::Network => drop(desired.ignored.insert(key.name.clone())),
@@ -83,6 +84,7 @@ impl Desired {
                 _ => {}
             }
         }
+
         for definition in definitions {
             let key = definition.key();
             match &definition.spec {

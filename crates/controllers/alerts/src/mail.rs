@@ -50,28 +50,10 @@ pub(crate) async fn send(
 ) -> Result<Outcome, Outcome> {
     let mail = mail(receiver, message)?;
     let host = server.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let tls = || -> Result<TlsParameters, SmtpError> {
-        let mut tls =
-            TlsParameters::builder(host.to_owned()).certificate_store(CertificateStore::None);
-        for der in trust.certificates() {
-            tls = tls.add_root_certificate(Certificate::from_der(der.to_vec())?);
-        }
-        tls.build()
-    };
-    let tls = || tls().map_err(|error| Outcome::refused(format!("TLS: {}", root_cause(&error))));
-    let (tls, port) = match server.scheme() {
-        "smtps" => (Tls::Wrapper(tls()?), IMPLICIT_TLS_PORT),
-        // A local mail server rarely has a certificate, and the traffic stays on the machine.
-        "smtp"
-            if is_loopback(server) && receiver.ca_file.is_none() && receiver.ca_pem.is_none() =>
-        {
-            (Tls::None, LOCAL_SMTP_PORT)
-        }
-        "smtp" => (Tls::Required(tls()?), STARTTLS_PORT),
-        _ => return Err(Outcome::refused("invalid URL; expected `smtp://...`")),
-    };
+    let (tls, port) = tls_and_default_port(receiver, server, host, trust)?;
     let login = receiver.user.clone().zip(password);
     let login = login.map(|(user, password)| Credentials::new(user, password.to_owned()));
+
     let (deadline, seconds) = (Instant::now() + limit, limit.as_secs());
     let text = mail.formatted();
     let prepared = timeout_at(deadline, async {
@@ -96,6 +78,7 @@ pub(crate) async fn send(
     let mut connection = prepared
         .await
         .map_err(|_| Outcome::refused(format!("no response within {seconds} s")))??;
+
     // A server that scans mail before replying delivers it even if the client has gone, so each
     // retry would be a duplicate. The library's transport does not report which step timed out, so
     // the steps are run here.
@@ -106,9 +89,39 @@ pub(crate) async fn send(
         ));
     };
     let _ = timeout(QUIT_TIMEOUT, connection.abort()).await;
+
     let reply = reply.map_err(|error| failed(&error, Delivery::Unknown))?;
     let reply_text = reply.message().next().unwrap_or_default();
     Ok(Outcome::responded(Delivery::Accepted, reply.code()).with_text(reply_text))
+}
+
+fn tls_and_default_port(
+    receiver: &Receiver,
+    server: &Url,
+    host: &str,
+    trust: &Trust,
+) -> Result<(Tls, u16), Outcome> {
+    let tls = || -> Result<TlsParameters, SmtpError> {
+        let mut tls =
+            TlsParameters::builder(host.to_owned()).certificate_store(CertificateStore::None);
+        for der in trust.certificates() {
+            tls = tls.add_root_certificate(Certificate::from_der(der.to_vec())?);
+        }
+        tls.build()
+    };
+    let tls = || tls().map_err(|error| Outcome::refused(format!("TLS: {}", root_cause(&error))));
+
+    match server.scheme() {
+        "smtps" => Ok((Tls::Wrapper(tls()?), IMPLICIT_TLS_PORT)),
+        // A local mail server rarely has a certificate, and the traffic stays on the machine.
+        "smtp"
+            if is_loopback(server) && receiver.ca_file.is_none() && receiver.ca_pem.is_none() =>
+        {
+            Ok((Tls::None, LOCAL_SMTP_PORT))
+        }
+        "smtp" => Ok((Tls::Required(tls()?), STARTTLS_PORT)),
+        _ => Err(Outcome::refused("invalid URL; expected `smtp://...`")),
+    }
 }
 
 async fn connect(

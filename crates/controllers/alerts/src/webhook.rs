@@ -34,6 +34,7 @@ impl Post {
         let Message { title, text, is_firing: is_bad, data } = message;
         let json = ("content-type", "application/json".to_owned());
         let bearer = token.map(|token| ("authorization", format!("Bearer {token}")));
+
         match kind {
             ReceiverType::Slack => {
                 // Mattermost and Rocket.Chat have their webhooks under `/hooks/`, Slack under

@@ -100,16 +100,7 @@ async fn describe(
                 .filter_map(|it| it.route_ports.get(&key).copied())
                 .collect::<BTreeSet<_>>()
         };
-        let serves = |it: &ReplicaStatus, key: &str| {
-            // Until it is ready, its previous container may serve.
-            if it.has_closed_port() {
-                false
-            } else if it.ready {
-                !it.is_not_listening() || it.open_routes.contains_key(key)
-            } else {
-                !it.awaits_peers && !it.node_down && !it.serving.is_empty()
-            }
-        };
+
         items.extend(routes.iter().map(|ObjectRoute { route, .. }| RouteView {
             host: route.host.clone(),
             path: route.path.clone(),
@@ -125,6 +116,26 @@ async fn describe(
             certificate: certificates.get(&route.host).cloned(),
         }));
     }
+
+    merge_duplicates(&mut items);
+    report_unready_auth_servers(&mut items, sites);
+    Ok(RouteList { revision: sites.revision, stale: control.is_stale(), items })
+}
+
+/// Returns whether a replica serves the route with this key.
+fn serves(replica: &ReplicaStatus, key: &str) -> bool {
+    // Until it is ready, its previous container may serve.
+    if replica.has_closed_port() {
+        false
+    } else if replica.ready {
+        !replica.is_not_listening() || replica.open_routes.contains_key(key)
+    } else {
+        !replica.awaits_peers && !replica.node_down && !replica.serving.is_empty()
+    }
+}
+
+/// Sorts the routes by host and path, and merges those that have both in common.
+fn merge_duplicates(items: &mut Vec<RouteView>) {
     // The sort is stable, so a stored definition wins over an earlier release.
     items.sort_by(|a, b| (&a.host, &a.path).cmp(&(&b.host, &b.path)));
     items.dedup_by(|next, first| {
@@ -145,6 +156,10 @@ async fn describe(
         }
         is_same
     });
+}
+
+/// Sets the problem of each route whose auth server has no ready replica. `items` must be sorted.
+fn report_unready_auth_servers(items: &mut [RouteView], sites: &HostCache) {
     let position = |items: &[RouteView], route: &Route| {
         items.binary_search_by_key(&(&route.host, &route.path), |it| (&it.host, &it.path)).ok()
     };
@@ -153,7 +168,7 @@ async fn describe(
         let server =
             servers.into_iter().max_by_key(|it| it.path.len()).filter(|it| it.uses_replicas());
         if let (Some(server), Some(own)) =
-            (server.and_then(|it| position(&items, it)), position(&items, route))
+            (server.and_then(|it| position(items, it)), position(items, route))
             && items[server].ready == 0
         {
             items[own].problem = Some(format!(
@@ -162,7 +177,6 @@ async fn describe(
             ));
         }
     }
-    Ok(RouteList { revision: sites.revision, stale: control.is_stale(), items })
 }
 
 /// Asks the leader to get a new certificate for `host` now, without waiting for the renewal time or

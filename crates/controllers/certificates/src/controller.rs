@@ -133,6 +133,7 @@ impl Driver {
                 return Some(now + MAX_SLEEP);
             }
         };
+
         let sites = &self.sites;
         let mut wanted = sites.wanted();
         wanted.retain(|_, (source, _)| matches!(source, Source::Acme | Source::Internal));
@@ -142,6 +143,7 @@ impl Driver {
         for (host, _) in self.running.values() {
             hosts.remove(host.as_str());
         }
+
         let mut planned = Vec::new();
         for host in hosts {
             // An unreadable record may be from a newer version, so it is left alone.
@@ -160,6 +162,7 @@ impl Driver {
             let (step, due) = plan(loaded.map(|it| &it.site), &inputs, now);
             planned.push((due, host, step, loaded, inputs.timers));
         }
+
         planned.sort_by_key(|(due, ..)| *due);
         for (due, host, step, loaded, timers) in planned {
             if due > now {
@@ -169,6 +172,7 @@ impl Driver {
             if self.running.values().filter(|(_, it)| *it == is_remote).count() >= MAX_JOBS {
                 continue;
             }
+
             let job = Job {
                 term: Arc::clone(&self.term),
                 settings: Arc::clone(&settings),

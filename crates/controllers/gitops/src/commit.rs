@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use smr_control::Actor;
-use smr_git::{Author, Change, Error as GitError};
+use smr_git::{Author, Change, Error as GitError, Tree};
 use smr_model::{Definition, Kind, ObjectKey, ReasonCode, Spec};
 use smr_wire::{ApiError, Code, GitopsAction, GitopsCommit, GitopsCommitted};
 
@@ -39,6 +39,7 @@ impl Gitops {
             let hint = "specify the fields to change, for example `spec: {tag: \"1.36\"}`";
             return Err(ApiError::new(Code::BadRequest, "patch spec can't be empty").hint(hint));
         }
+
         let control = self.control();
         let key = ObjectKey::new(Kind::Gitops, group, name);
         let object = control.object(&key).await.map_err(ApiError::from)?;
@@ -52,6 +53,7 @@ impl Gitops {
                 format!("`{key}` refers to a pack in a registry, which cannot be patched");
             return Err(ApiError::new(Code::Conflict, message).hint(hint));
         }
+
         let known = control.gitops_status(group, name)?.unwrap_or_default().host_key;
         let limits = self.options.limits;
         let source =
@@ -60,6 +62,7 @@ impl Gitops {
         let (address, revision) = (source.address.clone(), spec.revision.clone());
         let request = request.clone();
         let requester = actor.name.clone();
+
         let work = move |clone: &crate::gitops::LocalClone| {
             let inputs = Inputs { cancel: clone.cancel.clone(), ..inputs };
             let author = Author { name: BOT_AUTHOR.0.to_owned(), email: BOT_AUTHOR.1.to_owned() };
@@ -71,6 +74,7 @@ impl Gitops {
             } else {
                 request.message.clone()
             };
+
             for _ in 0..MAX_PUSH_ATTEMPTS {
                 let fetched = clone.repository.fetch(&source, &spec.revision)?;
                 let Some(branch) = fetched.branch else {
@@ -78,43 +82,14 @@ impl Gitops {
                     return Err(GitError::NoBranch { revision }.into());
                 };
                 let base = fetched.commit.id;
+
                 let tree = files(&clone.repository, &base, &spec.directory_path)?;
                 let before = read(&tree, &inputs)?.wanted;
                 let (file, definition) = find_definition(&before, &request.object)?;
-                let top = if tree.directory.is_empty() {
-                    String::new()
-                } else {
-                    format!("{}/", tree.directory)
-                };
-                let mut changed = tree.clone();
-                let path = file.strip_prefix(&top).unwrap_or(&file).to_owned();
-                let edited_file = changed.files.iter_mut().find(|it| it.path == path);
-                let edited_file = edited_file.ok_or_else(|| no_definition(&request.object))?;
-                let text = String::from_utf8(edited_file.bytes.clone()).map_err(|_| {
-                    Failure::definitions(
-                        ReasonCode::Encoding,
-                        format!("`{file}` is not UTF-8; edit it manually"),
-                        Vec::new(),
-                    )
-                })?;
-                if smr_pack::is_compose(&text) {
-                    let message = format!(
-                        "`{file}` is a Compose file, and only definitions can be patched; edit it with Git"
-                    );
-                    return Err(Failure::definitions(ReasonCode::Edit, message, Vec::new()));
-                }
-                edited_file.bytes = edit(&text, &request.object, &request.patch)
-                    .map_err(|why| {
-                        Failure::definitions(
-                            ReasonCode::Edit,
-                            format!("`{file}`: {why}"),
-                            Vec::new(),
-                        )
-                    })?
-                    .into_bytes();
-                let bytes = edited_file.bytes.clone();
+                let (changed, bytes) = patch_file(&tree, &file, &request)?;
                 let after = read(&changed, &inputs)?.wanted;
                 verify_edit(&before, &after, definition, &request, &file)?;
+
                 let changes = [Change { path: file.clone(), bytes }];
                 match clone.repository.push(&source, &branch, &base, &changes, &author, &message) {
                     Ok(pushed) => return Ok((commit(pushed), file)),
@@ -127,11 +102,44 @@ impl Gitops {
                 "the branch keeps changing during the push; try again",
             ))
         };
+
         let committed = self.with_clone(&address, &revision, work).await;
         let (commit, file) = committed.map_err(Failure::into_api_error)?;
         control.request_gitops(group, name, GitopsAction::Refresh, actor).await?;
         Ok(GitopsCommitted { commit, file })
     }
+}
+
+/// Applies the request's patch to `file`. Returns the changed tree and the file's new contents.
+fn patch_file(tree: &Tree, file: &str, request: &GitopsCommit) -> Result<(Tree, Vec<u8>), Failure> {
+    let top =
+        if tree.directory.is_empty() { String::new() } else { format!("{}/", tree.directory) };
+    let mut changed = tree.clone();
+    let path = file.strip_prefix(&top).unwrap_or(file).to_owned();
+    let edited_file = changed.files.iter_mut().find(|it| it.path == path);
+    let edited_file = edited_file.ok_or_else(|| no_definition(&request.object))?;
+
+    let text = String::from_utf8(edited_file.bytes.clone()).map_err(|_| {
+        Failure::definitions(
+            ReasonCode::Encoding,
+            format!("`{file}` is not UTF-8; edit it manually"),
+            Vec::new(),
+        )
+    })?;
+    if smr_pack::is_compose(&text) {
+        let message = format!(
+            "`{file}` is a Compose file, and only definitions can be patched; edit it with Git"
+        );
+        return Err(Failure::definitions(ReasonCode::Edit, message, Vec::new()));
+    }
+
+    edited_file.bytes = edit(&text, &request.object, &request.patch)
+        .map_err(|why| {
+            Failure::definitions(ReasonCode::Edit, format!("`{file}`: {why}"), Vec::new())
+        })?
+        .into_bytes();
+    let bytes = edited_file.bytes.clone();
+    Ok((changed, bytes))
 }
 
 fn find_definition<'w>(

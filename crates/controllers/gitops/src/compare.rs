@@ -70,44 +70,51 @@ pub(crate) fn compare(
         } else if let Some(result) = planned.get(&key) {
             match result.action {
                 ApplyAction::Created => object.state = State::Missing,
-                ApplyAction::Updated => {
-                    let is_own = |it: &&FieldChange| !it.path.starts_with("meta.owner");
-                    let changes: Vec<FieldChange> =
-                        result.changes.iter().filter(is_own).cloned().collect();
-                    if !changes.is_empty() {
-                        object.state = State::Drifted;
-                        let paths: Vec<&str> = changes.iter().map(|it| it.path.as_str()).collect();
-                        object.message = paths[..paths.len().min(3)].join(", ");
-                        let for_status = if *is_secret { masked } else { truncated };
-                        object.changes =
-                            changes.into_iter().take(MAX_CHANGES).map(for_status).collect();
-                    }
-                }
+                ApplyAction::Updated => record_drift(&mut object, result, *is_secret),
                 ApplyAction::Unchanged => {}
             }
         }
         objects.push(object);
     }
+
     let defined: BTreeSet<ObjectKey> = wanted.iter().map(|it| it.definition.key()).collect();
     let is_mine = |stored: &ObjectMetadata| me.is_some() && stored.owner.as_ref() == me;
     let owned = stored.iter().filter(|(_, stored)| is_mine(stored));
     for (key, stored) in owned.filter(|(key, _)| !defined.contains(key)) {
-        let why = match (key.kind, stored.is_protected) {
-            (_, true) => format!("protected by its label `{PRUNE_LABEL}`"),
-            (Kind::Volume, _) => {
-                "a volume and its data can only be removed with `smrctl remove`".to_owned()
-            }
-            _ => String::new(),
-        };
-        objects.push(GitopsObject {
-            key: key.clone(),
-            file: String::new(),
-            state: if why.is_empty() { State::Extra } else { State::Kept },
-            message: why,
-            changes: Vec::new(),
-        });
+        objects.push(undefined_object(key, stored));
     }
     objects
+}
+
+/// Marks the object as drifted if the update changes more than its owner.
+fn record_drift(object: &mut GitopsObject, result: &ApplyResult, is_secret: bool) {
+    let is_own = |it: &&FieldChange| !it.path.starts_with("meta.owner");
+    let changes: Vec<FieldChange> = result.changes.iter().filter(is_own).cloned().collect();
+    if !changes.is_empty() {
+        object.state = State::Drifted;
+        let paths: Vec<&str> = changes.iter().map(|it| it.path.as_str()).collect();
+        object.message = paths[..paths.len().min(3)].join(", ");
+        let for_status = if is_secret { masked } else { truncated };
+        object.changes = changes.into_iter().take(MAX_CHANGES).map(for_status).collect();
+    }
+}
+
+/// Returns the state of an object that the repository owns but no longer defines.
+fn undefined_object(key: &ObjectKey, stored: &ObjectMetadata) -> GitopsObject {
+    let why = match (key.kind, stored.is_protected) {
+        (_, true) => format!("protected by its label `{PRUNE_LABEL}`"),
+        (Kind::Volume, _) => {
+            "a volume and its data can only be removed with `smrctl remove`".to_owned()
+        }
+        _ => String::new(),
+    };
+    GitopsObject {
+        key: key.clone(),
+        file: String::new(),
+        state: if why.is_empty() { State::Extra } else { State::Kept },
+        message: why,
+        changes: Vec::new(),
+    }
 }
 
 /// Returns whether a sync would change nothing.

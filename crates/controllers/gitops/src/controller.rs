@@ -10,7 +10,7 @@ use smr_control::{Change, Error, Reflector};
 use smr_keyspace::{GITOPS, GITOPS_REQUESTS, OBJECTS};
 use smr_model::{DEFAULT_PREFIX, Kind, ObjectKey};
 use smr_store::WatchBatch;
-use tokio::task::{Id, JoinSet};
+use tokio::task::{Id, JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Gitops, failure::Failure, reconcile::Reconciled};
@@ -101,6 +101,7 @@ impl Gitops {
         if let Err(error) = self.prune_clones().await {
             tracing::debug!(%error, "failed to prune old repository clones");
         }
+
         loop {
             let now = Timestamp::now();
             let mut load = Load::from_entries(entries.values());
@@ -119,17 +120,8 @@ impl Gitops {
                 entry.running = Some(Running { task: task.id(), started: Instant::now(), cancel });
                 *(if entry.is_slow { &mut load.slow } else { &mut load.quick }) += 1;
             }
-            let waiting = entries.values().filter(|entry| entry.running.is_none());
-            let next =
-                waiting.filter(|it| load.has_capacity(it.is_slow)).filter_map(|it| it.due).min();
-            let pause = next.map_or(MAX_SLEEP, |next| {
-                Duration::try_from(next.duration_since(now)).unwrap_or_default().min(MAX_SLEEP)
-            });
-            // Wake up when a reconciliation becomes slow, which frees its slot.
-            let in_progress = entries.values().filter_map(|entry| entry.running.as_ref());
-            let until_slow =
-                in_progress.filter_map(|it| SLOW_THRESHOLD.checked_sub(it.started.elapsed())).min();
-            let pause = until_slow.map_or(pause, |until_slow| pause.min(until_slow));
+
+            let pause = time_until_wake_up(&entries, load, now);
             tokio::select! {
                 change = changes.next() => match change {
                     Change::One(batch) => schedule_affected(&batch, &mut entries),
@@ -140,16 +132,7 @@ impl Gitops {
                 },
                 Some(ended) = running.join_next(), if !running.is_empty() => match ended {
                     Ok((name, reconciled)) => record_result(name, reconciled, &mut entries),
-                    Err(error) => {
-                        let is_it = |it: &Running| it.task == error.id();
-                        let found =
-                            entries.iter_mut().find(|(_, it)| it.running.as_ref().is_some_and(is_it));
-                        if let Some(((group, name), entry)) = found {
-                            tracing::error!(%error, "reconciliation of gitops/{group}/{name} panicked");
-                            entry.running = None;
-                            entry.schedule(Timestamp::now() + AFTER_PANIC);
-                        }
-                    }
+                    Err(error) => record_panic(&error, &mut entries),
                 },
                 () = tokio::time::sleep(pause) => {}
             }
@@ -164,6 +147,31 @@ impl Gitops {
             entries.entry(name).or_default().schedule(now);
         }
         Ok(())
+    }
+}
+
+fn time_until_wake_up(entries: &BTreeMap<Name, Entry>, load: Load, now: Timestamp) -> Duration {
+    let waiting = entries.values().filter(|entry| entry.running.is_none());
+    let next = waiting.filter(|it| load.has_capacity(it.is_slow)).filter_map(|it| it.due).min();
+    let pause = next.map_or(MAX_SLEEP, |next| {
+        Duration::try_from(next.duration_since(now)).unwrap_or_default().min(MAX_SLEEP)
+    });
+
+    // Wake up when a reconciliation becomes slow, which frees its slot.
+    let in_progress = entries.values().filter_map(|entry| entry.running.as_ref());
+    let until_slow =
+        in_progress.filter_map(|it| SLOW_THRESHOLD.checked_sub(it.started.elapsed())).min();
+    until_slow.map_or(pause, |until_slow| pause.min(until_slow))
+}
+
+/// Schedules a retry of the reconciliation that panicked.
+fn record_panic(error: &JoinError, entries: &mut BTreeMap<Name, Entry>) {
+    let is_it = |it: &Running| it.task == error.id();
+    let found = entries.iter_mut().find(|(_, it)| it.running.as_ref().is_some_and(is_it));
+    if let Some(((group, name), entry)) = found {
+        tracing::error!(%error, "reconciliation of gitops/{group}/{name} panicked");
+        entry.running = None;
+        entry.schedule(Timestamp::now() + AFTER_PANIC);
     }
 }
 

@@ -140,13 +140,9 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
             Failure::definitions(ReasonCode::Files, error.to_string(), Vec::new())
         })?;
     }
+
     let decryptor = Decryptor::new(&inputs.age_key);
-    let dir_name = if tree.directory.is_empty() { &inputs.repository } else { &tree.directory };
-    let dir_name = dir_name.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();
-    let compose = ComposeOptions {
-        directory_name: Some(dir_name.trim_end_matches(".git").to_owned()),
-        ..ComposeOptions::default()
-    };
+    let compose = compose_options(tree, inputs);
     // Called for each file, so it doubles as the cancellation point.
     let decrypt = |source: SourceText| {
         if inputs.cancel.is_cancelled() {
@@ -155,6 +151,7 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
         }
         decryptor.decrypt(source)
     };
+
     let now = jiff::Timestamp::now();
     let found = smr_pack::read_memory_dir(&dir, &inputs.set, now, &compose, &decrypt);
     let found = found.map_err(|error| {
@@ -166,6 +163,7 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
         let message = decryptor.redact(describe(&error));
         Failure::definitions(code, message.clone(), vec![message])
     })?;
+
     let redact = |message: String| decryptor.redact(message);
     let files: BTreeSet<&str> = found.sources.iter().map(|source| source.file.as_str()).collect();
     let mut read = LoadedDefinitions {
@@ -177,6 +175,7 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
         submodules: found.sources.iter().flat_map(|it| submodule_mounts(tree, it)).collect(),
         data: ProjectData::default(),
     };
+
     let (mut errors, mut size) = (Vec::new(), 0);
     let is_from_compose = !found.objects.is_empty();
     let mut pass = inputs.parse_cache.begin_pass();
@@ -215,11 +214,21 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
             Err(error) => return Err(error.into()),
         }
     }
+
     errors.extend(duplicate_errors(&read.wanted));
     if !errors.is_empty() {
         return Err(Failure::invalid(&errors));
     }
     Ok(read)
+}
+
+fn compose_options(tree: &Tree, inputs: &Inputs) -> ComposeOptions {
+    let dir_name = if tree.directory.is_empty() { &inputs.repository } else { &tree.directory };
+    let dir_name = dir_name.trim_end_matches('/').rsplit(['/', ':']).next().unwrap_or_default();
+    ComposeOptions {
+        directory_name: Some(dir_name.trim_end_matches(".git").to_owned()),
+        ..ComposeOptions::default()
+    }
 }
 
 /// Builds the error for definitions that are too large once their aliases are expanded.

@@ -9,6 +9,7 @@ use smr_control::{
 use smr_model::{Event, Kind, ObjectKey, Owner, ReasonCode, Spec, spec::GitopsSpec};
 use smr_wire::{
     ApplyAction, GitCommit, GitopsAction, GitopsObjectState, GitopsState, GitopsStatus, GitopsSync,
+    Warning,
 };
 
 use crate::{
@@ -375,17 +376,10 @@ impl Round<'_> {
         let new_images = control
             .images_of_new(wanted.iter().filter(|it| it.is_from_compose).map(|it| &*it.definition));
         crate::project_data::check_replacements(&control, new_images, &extra).await?;
+
         let (me, key) = (self.me.clone(), self.key.clone());
         if !is_in_sync(&self.status.objects) {
-            let status = GitopsStatus {
-                state: GitopsState::Syncing,
-                since: Timestamp::now(),
-                reason: None,
-                ..self.status.clone()
-            };
-            let text = format!("syncing {} ({})", commit.short(), commit.subject);
-            let events = vec![event(&control, &key, "syncing", text)];
-            control.report_gitops(self.term, &key, Some(&status), events).await?;
+            self.report_syncing(commit).await?;
         }
 
         // Apply the definitions that differ or that the repository does not own yet.
@@ -415,15 +409,9 @@ impl Round<'_> {
         let mut warnings = control.left_data_warnings(&extra, &applied)?;
         warnings.extend(applied.warnings.iter().skip(remarks_on_files).cloned());
         if !warnings.is_empty() {
-            let noted =
-                LoadedDefinitions { warnings: warnings.clone(), ..LoadedDefinitions::default() };
-            self.status.notes.extend(noted.remarks());
-            // The notes of the status would be gone with the next comparison.
-            let events =
-                warnings.into_iter().map(|it| event(&control, &key, "warning", it.message));
-            let status = control.gitops_status(&key.group, &key.name)?.unwrap_or_default();
-            control.report_gitops(self.term, &key, Some(&status), events.collect()).await?;
+            self.report_warnings(warnings).await?;
         }
+
         let pending = applied.releases.iter().map(|release| release.orphans.len());
         let removed = applied.removed.len() + pending.sum::<usize>();
         let count = |action: ApplyAction| {
@@ -439,6 +427,7 @@ impl Round<'_> {
             removed: u32::try_from(removed).unwrap_or(u32::MAX),
             generation: self.generation,
         };
+
         tracing::info!(gitops = %key, commit = commit.short(), created = sync.created,
             changed = sync.changed, removed, "{key} is synced");
         if let Some(previous) = self.status.synced.replace(sync) {
@@ -446,6 +435,34 @@ impl Round<'_> {
             self.status.history.truncate(MAX_HISTORY);
         }
         self.compare(wanted, true, false).await
+    }
+
+    async fn report_syncing(&self, commit: &GitCommit) -> Result<(), Failure> {
+        let (control, key) = (self.control(), &self.key);
+        let status = GitopsStatus {
+            state: GitopsState::Syncing,
+            since: Timestamp::now(),
+            reason: None,
+            ..self.status.clone()
+        };
+        let text = format!("syncing {} ({})", commit.short(), commit.subject);
+        let events = vec![event(control, key, "syncing", text)];
+        control.report_gitops(self.term, key, Some(&status), events).await?;
+        Ok(())
+    }
+
+    /// Adds the warnings of an apply to the notes, and records them as events.
+    async fn report_warnings(&mut self, warnings: Vec<Warning>) -> Result<(), Failure> {
+        let noted =
+            LoadedDefinitions { warnings: warnings.clone(), ..LoadedDefinitions::default() };
+        self.status.notes.extend(noted.remarks());
+
+        let (control, key) = (self.control(), &self.key);
+        // The notes of the status would be gone with the next comparison.
+        let events = warnings.into_iter().map(|it| event(control, key, "warning", it.message));
+        let status = control.gitops_status(&key.group, &key.name)?.unwrap_or_default();
+        control.report_gitops(self.term, key, Some(&status), events.collect()).await?;
+        Ok(())
     }
 
     /// Persists the outcome in the status.
@@ -476,12 +493,14 @@ impl Round<'_> {
                 (failure.state, Some(failure.reason), failure.mistakes)
             }
         };
+
         if state != self.previous_status.state || reason != self.previous_status.reason {
             self.status.since = now;
         }
         self.status.state = state;
         self.status.reason = reason;
         self.status.mistakes = errors;
+
         let control = self.control().clone();
         if self.status != self.previous_status {
             let mut events = Vec::new();
@@ -497,6 +516,7 @@ impl Round<'_> {
             control.report_gitops(self.term, &self.key, Some(&self.status), events).await?;
         }
         control.finish_gitops(self.term, &self.key, &self.requests).await?;
+
         let references =
             [&self.spec.http_auth_ref, &self.spec.cert_key_ref, &self.spec.age_key_ref];
         let credentials =

@@ -15,7 +15,7 @@ use smr_keyspace::{
     service_of,
 };
 use smr_model::{Health, Kind};
-use smr_store::KeyValue;
+use smr_store::{KeyValue, Store};
 
 use crate::{error::ControllerError, term::Term};
 
@@ -46,6 +46,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     // By object with jobs, when to look at it again.
     let mut known = BTreeMap::<Service, Timestamp>::new();
     let mut down = BTreeSet::new();
+
     loop {
         let sleep = known
             .values()
@@ -56,38 +57,13 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
             Ok(()) = nodes.changed() => None,
             () = tokio::time::sleep(sleep.unwrap_or_default().min(MAX_SLEEP)), if sleep.is_some() => None,
         };
+
         let mut due = BTreeSet::new();
         while let Some(next) = change {
-            match next {
-                Change::One(batch) => {
-                    due.extend(
-                        batch.events.iter().filter_map(|event| concerned(&event.kv, &known)),
-                    );
-                    let mut objects =
-                        batch.events.iter().filter_map(|event| OBJECTS.key_of(&event.kv));
-                    if objects
-                        .any(|object| matches!(object.kind, Kind::Backuptarget | Kind::Secret))
-                        || batch.events.iter().any(|event| is_lost_data(&event.kv))
-                    {
-                        due.extend(known.keys().cloned());
-                    }
-                }
-                Change::Everything => {
-                    for query in
-                        [OBJECTS.query(), SCHEDULES.query(), COPIES.query(), LOCATIONS.query()]
-                    {
-                        due.extend(
-                            term.store()
-                                .range(&query)?
-                                .kvs
-                                .iter()
-                                .filter_map(|kv| concerned(kv, &known)),
-                        );
-                    }
-                }
-            }
+            add_concerned(&mut due, next, term.store(), &known)?;
             change = changes.try_next();
         }
+
         let before = std::mem::replace(&mut down, {
             let nodes = nodes.borrow_and_update();
             let unhealthy = nodes.health.iter().filter(|(_, (it, _))| it.state == Health::Down);
@@ -101,6 +77,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
                 .filter(|(_, at)| has_lost_node || **at <= now)
                 .map(|(service, _)| service.clone()),
         );
+
         for batch in due.into_iter().collect::<Vec<_>>().chunks(BATCH) {
             let updates =
                 join_all(batch.iter().map(|service| update(term.control(), service))).await;
@@ -116,6 +93,33 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
             }
         }
     }
+}
+
+/// Adds the objects whose jobs a change may concern to `due`.
+fn add_concerned(
+    due: &mut BTreeSet<Service>,
+    change: Change,
+    store: &Store,
+    known: &BTreeMap<Service, Timestamp>,
+) -> Result<(), smr_store::Error> {
+    match change {
+        Change::One(batch) => {
+            due.extend(batch.events.iter().filter_map(|event| concerned(&event.kv, known)));
+            let mut objects = batch.events.iter().filter_map(|event| OBJECTS.key_of(&event.kv));
+            let concerns_all = objects
+                .any(|object| matches!(object.kind, Kind::Backuptarget | Kind::Secret))
+                || batch.events.iter().any(|event| is_lost_data(&event.kv));
+            if concerns_all {
+                due.extend(known.keys().cloned());
+            }
+        }
+        Change::Everything => {
+            for query in [OBJECTS.query(), SCHEDULES.query(), COPIES.query(), LOCATIONS.query()] {
+                due.extend(store.range(&query)?.kvs.iter().filter_map(|kv| concerned(kv, known)));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the object whose jobs a changed row may concern.

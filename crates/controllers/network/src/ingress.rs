@@ -76,17 +76,20 @@ impl Ingress {
         let mut changes =
             Reflector::for_cache::<Exposures>(control.store()).without(control.withheld());
         let mut planner = Planner::new(control.node_id());
+
         let mut outages = Outages::default();
         let mut failing_routes = FailingRoutes::default();
         let mut probes = tokio::task::JoinSet::new();
         let mut checks = tokio::task::JoinSet::new();
         let mut outcome_ticks = tokio::time::interval(OUTCOME_INTERVAL);
         outcome_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
         let mut certificates = smr_certificates::watch_served(control.clone(), self.stop.clone());
         let (mut relays, mut relay_changes) =
             (RouteRelays::default(), RouteRelays::changes(&control));
         relay_changes.changed().await;
         relays.update(&control);
+
         let started = Instant::now();
         changes.update(&mut exposures).await;
         if !exposures.is_empty() {
@@ -101,6 +104,7 @@ impl Ingress {
             })
             .await;
         }
+
         let (mut is_outdated, mut wake_at) = (true, None);
         loop {
             let local = Arc::clone(&self.local.borrow_and_update());
@@ -115,12 +119,14 @@ impl Ingress {
                     unreachable: &unreachable,
                     now: started.elapsed(),
                 };
+
                 let mut plan = planner.plan(&exposures, &state);
                 relays.rewrite(&mut plan, http.configured_ports(), &unreachable);
                 http.proxy.set_relays(relays.workers.clone());
                 let dead = dead_nodes(&exposures, transit.as_ref(), &unreachable);
                 let docker_ports = self.docker_ports.borrow_and_update().clone();
                 self.taken_ports.update(&exposures, &docker_ports);
+
                 // Start the proxy first: the new rules unpause the ports that the previous process
                 // paused.
                 http.set_certificates(&certificates.borrow_and_update());
@@ -133,6 +139,7 @@ impl Ingress {
                     Health::Ready
                 });
                 let mut status = http.apply(&plan, &docker_ports);
+
                 let down_after =
                     exposures.down_after().unwrap_or(self.context.config.cluster.down_after);
                 let (mut lost, next_loss) =
@@ -140,23 +147,29 @@ impl Ingress {
                 // The overlay notices an outage late on an idle link, and while it tries a relay.
                 lost.extend(exposures.silent_nodes().union(&dead));
                 http.abandon_replicas(&unreachable, &lost);
+
                 let routing = self.routing(&plan, transit, &networks);
                 status.merge(ports.apply(&plan, routing, &docker_ports).await);
                 ports.reset_connections_to(dead);
+
                 let retry_at = status.needs_retry.then(|| Instant::now() + RETRY_DELAY);
                 let due = plan.expires_at.into_iter().chain(next_loss).map(|at| started + at);
                 wake_at = due.chain(retry_at).min();
+
                 status.problems.extend(plan.problems.iter().cloned());
                 shared.set_problems("ingress", status.problems);
                 shared.set_ports(status.ports);
                 shared.set_troubles("ports", status.unserved_ports);
+
                 // Count first, so that a new backend is not blamed for requests that it has not handled.
                 count_requests(&mut failing_routes, http, started.elapsed());
                 failing_routes.set_routes(&plan);
                 shared.set_troubles("routes", failing_routes.failing(started.elapsed()).collect());
+
                 self.record(status.events);
                 self.applied.exposed_objects.send_replace(plan.objects);
             }
+
             self.applied.ingress.set_applied(local.version, exposures.revision());
             is_outdated = tokio::select! {
                 () = changes.update(&mut exposures) => false,

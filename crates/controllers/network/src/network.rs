@@ -139,6 +139,7 @@ impl Network {
             .lacks_overlay
             .send_replace(self.has_own_network || !self.config.overlay.enabled);
         self.tasks.push(tokio::spawn(usable_networks::run(context.clone(), agent.all_networks())));
+
         if self.has_own_network {
             self.shared.set_problems("container", vec![NO_HOST_NETWORK_MESSAGE.to_owned()]);
             if self.config.etcd.enabled {
@@ -146,6 +147,7 @@ impl Network {
             }
             return;
         }
+
         self.tasks.push(tokio::spawn(host_reservations::run(context.clone())));
         let services = services::Services {
             context: context.clone(),
@@ -154,6 +156,7 @@ impl Network {
             applied: self.applied.clone(),
         };
         self.tasks.push(tokio::spawn(services.run()));
+
         let stop_ingress = self.stop.child_token();
         let taken_ports = TakenPorts::new(&self.control, &agent.published_ports().borrow());
         let published = taken_ports.subscribe();
@@ -168,6 +171,7 @@ impl Network {
             stop: stop_ingress.clone(),
         };
         self.ingress = Some((tokio::spawn(ingress.run()), stop_ingress));
+
         if self.config.overlay.enabled {
             self.tasks.push(tokio::spawn(overlay::run(context.clone(), published.clone())));
             self.tasks.push(tokio::spawn(dead_nodes::run(context.clone())));
@@ -180,6 +184,7 @@ impl Network {
             };
             self.tasks.push(tokio::spawn(isolated.run()));
         }
+
         if self.config.dns.enabled {
             let names = dns_service::DnsService {
                 context: context.clone(),
@@ -199,6 +204,7 @@ impl Network {
         } else {
             dns_listener::DnsListener::new(&self.config.overlay.interface).remove_leftovers();
         }
+
         self.tasks.push(tokio::spawn(host_input::run(context.clone(), agent.networks())));
         self.tasks.push(tokio::spawn(crate::host_firewall::run(context.clone())));
         self.tasks.push(tokio::spawn(crate::host_settings::run(context.clone())));

@@ -107,35 +107,12 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
             None
         }
     };
-    let keys = loop {
-        match Keys::load(&context.config.data.dir) {
-            Ok(keys) => break Arc::new(keys),
-            Err(error) => context.shared.set_problems("key", vec![format!("{error:#}")]),
-        }
-        tokio::time::sleep(RETRY_DELAY * 10).await;
-    };
-    let node_subnet = loop {
-        match lease::acquire_at_startup(&context.config, &context.control, host.as_deref(), &keys)
-            .await
-        {
-            Ok(node_subnet) => break node_subnet,
-            Err(error) => {
-                let text = format!("{error:#}");
-                context.shared.node_network.send_if_modified(|node_network| {
-                    let missing = ClusterNetwork::Missing(text.clone());
-                    let changed = node_network.cluster != missing;
-                    node_network.cluster = missing;
-                    changed
-                });
-                context.shared.set_problems("lease", vec![text]);
-                publish(&context.shared.lacks_overlay, true);
-            }
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    };
+    let keys = load_keys(context).await;
+    let node_subnet = acquire_subnet(context, host.as_deref(), &keys).await;
     context.shared.set_problems("lease", Vec::new());
     context.shared.set_host(host.clone());
     lease::publish_subnet(context, &node_subnet);
+
     let announced = context.control.network().own_announcement().ok().flatten().map(|own| own.keys);
     let (key, other) = keys.device_keys(announced.as_ref());
     let backend = backend::for_kind(overlay.backend);
@@ -148,50 +125,20 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
         }
         _ => None,
     };
+
     let (applied, applied_rx) = watch::channel(0);
     let rotation = backend.is_encrypted().then(|| {
         let (keys, tunnel) = (Arc::clone(&keys), tunnel.clone());
         tokio::spawn(Rotation::new(context.clone(), keys, tunnel, applied_rx).run())
     });
     context.shared.set_tunnel(tunnel.clone());
+
     let (plans, plans_rx) = watch::channel(None);
     let deleted = Arc::new(Notify::new());
     let (on_deleted, has_device) = (Arc::clone(&deleted), tunnel.is_some());
-    let host_task = host.clone().map(|host| {
-        let shared = Arc::clone(&context.shared);
-        let interface = overlay.interface.clone();
-        tokio::spawn(async move {
-            // Another backend may have left its device behind.
-            if backend.allows_admin_routes()
-                && let Err(error) = host.remove_device(&interface).await
-            {
-                tracing::warn!(error = %error_chain(&error), "cannot remove interface `{interface}`");
-            }
-            let report = |outcome: Result<smr_host_net::EnsureOutcome, _>| {
-                if !backend.is_encrypted() {
-                    shared.set_tunnel(outcome.is_ok().then(|| Arc::new(TunnelDevice::Routes)));
-                }
-                let problems = match outcome {
-                    Ok(result) => {
-                        for change in &result.changes {
-                            tracing::info!("host network: {change}");
-                        }
-                        let is_gone = |it: &Warning| matches!(it, Warning::NoDevice(_));
-                        if has_device && result.warnings.iter().any(is_gone) {
-                            on_deleted.notify_one();
-                        }
-                        shared.set_lost_bridges(backend::lost_bridges(&result));
-                        backend::warnings(&result, shared.has_problem("device"))
-                    }
-                    Err(error) => vec![error_chain(&error)],
-                };
-                shared.set_problems("host", problems);
-            };
-            if let Err(error) = host.maintain(plans_rx, report).await {
-                shared.set_problems("host", vec![error_chain(&error)]);
-            }
-        })
-    });
+    let host_task =
+        host.clone().map(|host| spawn_host_task(context, host, plans_rx, on_deleted, has_device));
+
     Mesh {
         context: context.clone(),
         node_subnet,
@@ -216,6 +163,88 @@ async fn start_mesh(context: &NetworkContext) -> Mesh {
         hops: NextHops::default(),
         is_report_stored: false,
     }
+}
+
+/// Loads this node's keys, retrying until it succeeds.
+async fn load_keys(context: &NetworkContext) -> Arc<Keys> {
+    loop {
+        match Keys::load(&context.config.data.dir) {
+            Ok(keys) => return Arc::new(keys),
+            Err(error) => context.shared.set_problems("key", vec![format!("{error:#}")]),
+        }
+        tokio::time::sleep(RETRY_DELAY * 10).await;
+    }
+}
+
+/// Leases this node's subnet, retrying until it succeeds.
+async fn acquire_subnet(
+    context: &NetworkContext,
+    host: Option<&HostNet>,
+    keys: &Keys,
+) -> NodeSubnet {
+    loop {
+        match lease::acquire_at_startup(&context.config, &context.control, host, keys).await {
+            Ok(node_subnet) => return node_subnet,
+            Err(error) => {
+                let text = format!("{error:#}");
+                context.shared.node_network.send_if_modified(|node_network| {
+                    let missing = ClusterNetwork::Missing(text.clone());
+                    let changed = node_network.cluster != missing;
+                    node_network.cluster = missing;
+                    changed
+                });
+                context.shared.set_problems("lease", vec![text]);
+                publish(&context.shared.lacks_overlay, true);
+            }
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Spawns the task that keeps the host's network in line with `plans`.
+fn spawn_host_task(
+    context: &NetworkContext,
+    host: Arc<HostNet>,
+    plans: watch::Receiver<Option<HostPlan>>,
+    on_deleted: Arc<Notify>,
+    has_device: bool,
+) -> JoinHandle<()> {
+    let overlay = &context.config.overlay;
+    let backend = backend::for_kind(overlay.backend);
+    let shared = Arc::clone(&context.shared);
+    let interface = overlay.interface.clone();
+    tokio::spawn(async move {
+        // Another backend may have left its device behind.
+        if backend.allows_admin_routes()
+            && let Err(error) = host.remove_device(&interface).await
+        {
+            tracing::warn!(error = %error_chain(&error), "cannot remove interface `{interface}`");
+        }
+
+        let report = |outcome: Result<smr_host_net::EnsureOutcome, _>| {
+            if !backend.is_encrypted() {
+                shared.set_tunnel(outcome.is_ok().then(|| Arc::new(TunnelDevice::Routes)));
+            }
+            let problems = match outcome {
+                Ok(result) => {
+                    for change in &result.changes {
+                        tracing::info!("host network: {change}");
+                    }
+                    let is_gone = |it: &Warning| matches!(it, Warning::NoDevice(_));
+                    if has_device && result.warnings.iter().any(is_gone) {
+                        on_deleted.notify_one();
+                    }
+                    shared.set_lost_bridges(backend::lost_bridges(&result));
+                    backend::warnings(&result, shared.has_problem("device"))
+                }
+                Err(error) => vec![error_chain(&error)],
+            };
+            shared.set_problems("host", problems);
+        };
+        if let Err(error) = host.maintain(plans, report).await {
+            shared.set_problems("host", vec![error_chain(&error)]);
+        }
+    })
 }
 
 /// Creates the object of the `cluster` network, and recreates it whenever it is deleted.
@@ -362,6 +391,7 @@ impl Mesh {
                     return;
                 }
             };
+
         let down: BTreeSet<u64> = health
             .iter()
             .filter(|(_, health)| health.state == Health::Down)
@@ -369,9 +399,11 @@ impl Mesh {
             .collect();
         let members = self.context.control.members().unwrap_or_default();
         let restricted = members.iter().filter(|it| it.restricted).map(|it| it.id).collect();
+
         self.ensure_lease(&state).await;
         let config = state.config.clone().unwrap_or_else(|| self.node_subnet.network.clone());
         let me = self.context.control.node_id();
+
         let deaf = state.reports.iter().filter(|(_, report)| report.unreachable.contains(&me));
         self.deaf = deaf.map(|(node, _)| *node).collect();
         let mut reports = state.reports.clone();
@@ -389,11 +421,13 @@ impl Mesh {
             reports: &reports,
             down: &down,
         };
+
         let mut plan = plan(&view);
         let secondary = secondary_keys(&state.leases, me);
         let hops = NextHops::new(&view, &plan);
         self.apply(&plan, &hops, &secondary, &down);
         self.applied.send_replace(state.revision);
+
         let routes = config.networks();
         let mut bridges = vec![Bridge {
             name: self.context.config.overlay.bridge(),
@@ -416,9 +450,11 @@ impl Mesh {
             vxlan: None,
             gateways: Vec::new(),
         };
+
         let backend = backend::for_kind(self.context.config.overlay.backend);
         let routed = backend.adapt_plan(self.node_subnet.public, &view, &mut plan, &mut host_plan);
         self.context.shared.set_routed_peers(routed);
+
         let lacks_device = self.tunnel.is_none() && backend.is_encrypted();
         let has_old_range = self.needs_lease_retry && config != self.node_subnet.network;
         publish(&self.context.shared.lacks_overlay, lacks_device || has_old_range);
@@ -428,11 +464,13 @@ impl Mesh {
         // Only WireGuard passes NAT, and without its device these addresses would follow the default route.
         let devices = self.tunnel.as_ref().map(|_| smr_mesh::device_addresses(&view));
         publish(&self.context.shared.device_addresses, devices.unwrap_or_default());
+
         self.plans.send_if_modified(|current| {
             let changed = current.as_ref() != Some(&host_plan);
             *current = Some(host_plan);
             changed
         });
+
         self.context.shared.set_plan(plan.clone());
         self.plan = plan;
         self.hops = hops;

@@ -3,12 +3,15 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use ipnet::Ipv4Net;
+use smr_client::Client;
 use smr_config::{Config, overlay_range};
-use smr_control::{Actor, Control};
+use smr_control::{Actor, Control, RangeChangePlan};
 use smr_host_net::{HostError, HostNet};
-use smr_mesh::{Conflict, HostRoute, Origin, Severity, conflicts, is_isolated_bridge};
+use smr_mesh::{
+    Conflict, HostRoute, NetworkConfig, Origin, Severity, conflicts, is_isolated_bridge,
+};
 use smr_model::Health;
 use smr_wire::{ApiError, Code, NetworkChange, NetworkChanged, NetworkFit, NetworkRange};
 
@@ -121,65 +124,20 @@ pub(crate) async fn change(
 ) -> Result<NetworkChanged, ApiError> {
     let (cidr, subnet_len) = parse_range(&change.to)?;
     let mut plan = control.network().plan_range_change(cidr, subnet_len).await?;
-    let to = NetworkRange {
-        cidr: plan.wanted.network.to_string(),
-        subnet_len: Some(plan.wanted.subnet_len()),
-    };
-    let mut warnings = Vec::new();
-    let health = control.node_health()?;
-    let checks = control.members()?.into_iter().map(|member| {
-        let is_down = health.get(&member.id).is_some_and(|it| it.state == Health::Down);
-        let other = (member.id != control.node_id()).then(|| client(member.id));
-        let to = &to;
-        async move {
-            let fit = match other {
-                None => check_fit(config, &member.name, to).await.map_err(|error| error.message),
-                Some(_) if is_down => Err(format!(
-                    "it is down and cannot be checked for conflicts; bring it back up, or remove it (`smrctl node rm \
-                     {}`)",
-                    member.name
-                )),
-                Some(connecting) => {
-                    let check = async {
-                        let (client, _) = connecting.await.map_err(|error| error.message)?;
-                        let answer = client.network_fit(to).await;
-                        answer.map_err(|error| format!("the request failed: {}", error_chain(&error)))
-                    };
-                    let answer = tokio::time::timeout(CHECK_TIMEOUT, check).await;
-                    answer.unwrap_or_else(|_| Err("it is not responding".to_owned()))
-                }
-            };
-            (member.name, fit)
-        }
-    });
-    for (name, fit) in join_all(checks).await {
-        let (refusals, found) = match fit {
-            Ok(fit) => (fit.refusals, fit.warnings),
-            Err(error) => (vec![error], Vec::new()),
-        };
-        let with_node = |text: String| format!("node `{name}`: {text}");
-        plan.reasons.extend(refusals.into_iter().map(with_node));
-        warnings.extend(found.into_iter().map(with_node));
-    }
-    if plan.services > 0 {
-        let services = match plan.services {
-            1 => "1 service gets a new virtual IP".to_owned(),
-            count => format!("{count} services get new virtual IPs"),
-        };
-        warnings.push(format!("{services}: restart any programs that resolve the name only once"));
-    }
-    let from = NetworkRange {
-        cidr: plan.current.network.to_string(),
-        subnet_len: Some(plan.current.subnet_len()),
-    };
+    let (from, to) = (range_of(&plan.current), range_of(&plan.wanted));
+
+    let fits = check_all_nodes(config, control, &to, client).await?;
+    let (refusals, mut warnings) = refusals_and_warnings(fits);
+    plan.reasons.extend(refusals);
+    warnings.extend(virtual_ip_warning(plan.services));
+
     if !change.dry_run {
         // Check again: containers may have started while the other nodes were queried.
         let rechecked = control.network().plan_range_change(cidr, subnet_len).await?;
-        let is_new = |reason: &String| !plan.reasons.contains(reason);
-        let new: Vec<String> = rechecked.reasons.into_iter().filter(is_new).collect();
-        plan.reasons.extend(new);
+        add_new_reasons(&mut plan, rechecked);
         control.network().change_network(&plan, actor).await?;
     }
+
     Ok(NetworkChanged {
         from,
         to,
@@ -188,6 +146,82 @@ pub(crate) async fn change(
         warnings,
         done: !change.dry_run,
     })
+}
+
+fn range_of(config: &NetworkConfig) -> NetworkRange {
+    NetworkRange { cidr: config.network.to_string(), subnet_len: Some(config.subnet_len()) }
+}
+
+/// A node's name with its conflicts, or the reason why it could not be checked.
+type NodeFit = (String, Result<NetworkFit, String>);
+
+async fn check_all_nodes(
+    config: &Config,
+    control: &Control,
+    to: &NetworkRange,
+    client: &crate::NodeClientFactory,
+) -> Result<Vec<NodeFit>, ApiError> {
+    let health = control.node_health()?;
+    let checks = control.members()?.into_iter().map(|member| {
+        let is_down = health.get(&member.id).is_some_and(|it| it.state == Health::Down);
+        let other = (member.id != control.node_id()).then(|| client(member.id));
+        async move {
+            let fit = match other {
+                None => check_fit(config, &member.name, to).await.map_err(|error| error.message),
+                Some(_) if is_down => Err(format!(
+                    "it is down and cannot be checked for conflicts; bring it back up, or remove it (`smrctl node rm \
+                     {}`)",
+                    member.name
+                )),
+                Some(connecting) => check_other_node(connecting, to).await,
+            };
+            (member.name, fit)
+        }
+    });
+    Ok(join_all(checks).await)
+}
+
+async fn check_other_node(
+    connecting: BoxFuture<'static, Result<(Client, String), ApiError>>,
+    to: &NetworkRange,
+) -> Result<NetworkFit, String> {
+    let check = async {
+        let (client, _) = connecting.await.map_err(|error| error.message)?;
+        let answer = client.network_fit(to).await;
+        answer.map_err(|error| format!("the request failed: {}", error_chain(&error)))
+    };
+    let answer = tokio::time::timeout(CHECK_TIMEOUT, check).await;
+    answer.unwrap_or_else(|_| Err("it is not responding".to_owned()))
+}
+
+/// Collects the refusals and warnings of all nodes. A node that could not be checked refuses.
+fn refusals_and_warnings(fits: Vec<NodeFit>) -> (Vec<String>, Vec<String>) {
+    let (mut reasons, mut warnings) = (Vec::new(), Vec::new());
+    for (name, fit) in fits {
+        let (refusals, found) = match fit {
+            Ok(fit) => (fit.refusals, fit.warnings),
+            Err(error) => (vec![error], Vec::new()),
+        };
+        let with_node = |text: String| format!("node `{name}`: {text}");
+        reasons.extend(refusals.into_iter().map(with_node));
+        warnings.extend(found.into_iter().map(with_node));
+    }
+    (reasons, warnings)
+}
+
+fn virtual_ip_warning(services: usize) -> Option<String> {
+    let services = match services {
+        0 => return None,
+        1 => "1 service gets a new virtual IP".to_owned(),
+        count => format!("{count} services get new virtual IPs"),
+    };
+    Some(format!("{services}: restart any programs that resolve the name only once"))
+}
+
+fn add_new_reasons(plan: &mut RangeChangePlan, rechecked: RangeChangePlan) {
+    let is_new = |reason: &String| !plan.reasons.contains(reason);
+    let new: Vec<String> = rechecked.reasons.into_iter().filter(is_new).collect();
+    plan.reasons.extend(new);
 }
 
 /// Parses and validates the range in a request.

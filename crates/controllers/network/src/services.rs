@@ -84,9 +84,11 @@ impl Services {
         let mut node_network = self.context.shared.node_network.subscribe();
         let mut unreachable = self.context.shared.unreachable_nodes();
         let mut planner = ServicePlanner::default();
+
         // Keep the previous process's rules until the full state is loaded.
         changes.update(&mut endpoints).await;
         let mut installed: Option<ServiceRouting> = None;
+
         loop {
             let node_subnet = self.context.shared.node_subnet();
             let cidr = node_subnet
@@ -96,6 +98,7 @@ impl Services {
             endpoints.set_unreachable(&unreachable.borrow_and_update());
             let local = Arc::clone(&self.local.borrow_and_update());
             planner.update(&mut endpoints, &local);
+
             let networks = self.networks.borrow_and_update().clone();
             let device =
                 node_subnet.iter().flat_map(|it| it.subnet.device_addresses()).find_map(|it| {
@@ -109,6 +112,7 @@ impl Services {
             let interfaces =
                 HostInterfaces { bridges: bridges(&self.context.config, &networks), device };
             let plan = planner.plan(&interfaces);
+
             // Keep the previous process's rules until the engine's networks and the overlay are
             // known.
             let is_loaded = !networks.is_empty()
@@ -122,6 +126,7 @@ impl Services {
                 // addresses instead.
                 self.applied.services.set_applied(local.version, endpoints.revision());
             }
+
             tokio::select! {
                 () = changes.update(&mut endpoints) => {}
                 Ok(()) = self.local.changed() => {}

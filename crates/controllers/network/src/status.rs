@@ -365,6 +365,7 @@ impl NetworkShared {
             .collect();
         let peers = self.peers(&names);
         let advertised = self.dns_addresses.borrow().advertised.clone();
+
         let own = self.state();
         let node_subnet = own.node_subnet.as_ref();
         let device = own.tunnel.as_deref().and_then(|tunnel| match tunnel {
@@ -374,6 +375,7 @@ impl NetworkShared {
         let own_key = node_subnet
             .and_then(|node_subnet| state.leases.get(&node_subnet.subnet))
             .and_then(|lease| lease.backend_data.public_key);
+
         let overlay = &config.overlay;
         let lease = |(subnet, lease): (&smr_mesh::SubnetKey, &smr_mesh::Lease)| NetworkLease {
             subnet: subnet.v4.to_string(),
@@ -385,6 +387,7 @@ impl NetworkShared {
         };
         let networks = super::networks::subnets(self, control, &state);
         let (services, vip_problems) = super::networks::services(self, control);
+
         let mut problems: Vec<String> =
             own.problems.values().flatten().chain(&state.problems).cloned().collect();
         problems.extend(vip_problems);
@@ -394,6 +397,7 @@ impl NetworkShared {
         let of_plan = own.plan.problems.iter().filter(|it| !is_consequence(it));
         problems.extend(of_plan.map(ToString::to_string));
         problems.extend(peers.iter().filter(|peer| never_replied(peer)).map(blocked_port_message));
+
         NetworkStatus {
             node: control.node_name().to_owned(),
             enabled: overlay.enabled,

@@ -4,9 +4,11 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use smr_control::{Control, Error, NetworkState, read};
 use smr_endpoints::{Endpoints, LocalEndpoints};
+use smr_mesh::{Lease, Plan};
 use smr_wire::{NetworkPeer, NetworkTrace, TraceStep};
 
 use crate::{
+    node_subnet::NodeSubnet,
     status::{NetworkShared, blocked_port_message, never_replied},
     trace_names::{NameTracer, Resolution},
 };
@@ -25,15 +27,17 @@ pub(crate) fn trace(
     let mut resolution =
         NameTracer { endpoints: &endpoints, local, routed: &routed, domain }.explain(host);
     let is_service = !resolution.steps.is_empty() && endpoints.find_node(host).is_none();
+
     if let Some(node) = endpoints.find_node(host) {
         let state = control.network().state()?;
         let is_cluster_lease =
-            |lease: &smr_mesh::Lease| lease.node() == Some(node) && lease.network().is_none();
+            |lease: &Lease| lease.node() == Some(node) && lease.network().is_none();
         let lease = state.leases.iter().find(|(_, lease)| is_cluster_lease(lease));
         resolution = Resolution::default();
         resolution.step("node", format!("`{}` is node {node}", endpoints.node_name(node)), true);
         resolution.targets.extend(lease.map(|(subnet, _)| IpAddr::from(subnet.gateway())));
     }
+
     let Resolution { mut steps, virtual_address, targets } = resolution;
     let all_ok = steps.iter().all(|step| step.ok);
     let mut step = |what: &str, detail: String, ok: bool| {
@@ -46,24 +50,58 @@ pub(crate) fn trace(
             false,
         );
     }
+
     let state = control.network().state()?;
     let plan = shared.plan();
     let names: BTreeMap<u64, String> =
         control.members()?.into_iter().map(|member| (member.id, member.name)).collect();
     let peers = shared.peers(&names);
     let node_subnet = shared.node_subnet();
+    let path = PathTracer {
+        me: control.node_id(),
+        endpoints: &endpoints,
+        state,
+        plan,
+        peers,
+        node_subnet,
+    };
+
     for address in &targets {
         if is_service {
             step("replica", format!("{address} is ready"), true);
         } else if host.parse::<IpAddr>().is_err() {
             step("name", format!("`{host}` resolves to {address}"), true);
         }
-        let owner = state
+        path.trace(address, &mut step);
+    }
+
+    let addresses = match virtual_address {
+        Some(address) => vec![address.to_string()],
+        None => targets.iter().map(ToString::to_string).collect(),
+    };
+    Ok(NetworkTrace { host: host.to_owned(), addresses, steps })
+}
+
+/// This node's view of the overlay, for tracing the path to an address.
+struct PathTracer<'a> {
+    me: u64,
+    endpoints: &'a Endpoints,
+    state: NetworkState,
+    plan: Plan,
+    peers: Vec<NetworkPeer>,
+    node_subnet: Option<NodeSubnet>,
+}
+
+impl PathTracer<'_> {
+    fn trace(&self, address: &IpAddr, step: &mut impl FnMut(&str, String, bool)) {
+        let owner = self
+            .state
             .leases
             .iter()
             .find(|(subnet, _)| subnet.networks().any(|network| network.contains(address)));
         let Some((subnet, lease)) = owner else {
-            let is_in_overlay = node_subnet
+            let is_in_overlay = self
+                .node_subnet
                 .as_ref()
                 .is_some_and(|it| it.network.networks().iter().any(|net| net.contains(address)));
             if is_in_overlay {
@@ -72,54 +110,72 @@ pub(crate) fn trace(
                 let text = format!("{address} is outside the overlay: the host's routes apply");
                 step("route", text, true);
             }
-            continue;
+            return;
         };
+
         let node = lease.node();
         let owner = node.map_or_else(
             || format!("an external peer at {}", lease.address()),
-            |node| format!("node `{}`", endpoints.node_name(node)),
+            |node| format!("node `{}`", self.endpoints.node_name(node)),
         );
         step("subnet", format!("{address} is in {}, leased by {owner}", subnet.v4), true);
         if let Some(network) = lease.network() {
             step("network", format!("only containers on `{network}` can reach it"), true);
         }
-        if node == Some(control.node_id()) {
+        if node == Some(self.me) {
             step("bridge", "it is on this node and is reached over the bridge".to_owned(), true);
-            continue;
+            return;
         }
-        if let Some(node_subnet) = &node_subnet {
+        if let Some(node_subnet) = &self.node_subnet {
             step("mtu", format!("packets up to {} bytes", node_subnet.mtu), true);
         }
+
         let covers_address = |network: &String| {
             network.parse().is_ok_and(|network: ipnet::IpNet| network.contains(address))
         };
-        if let Some(peer) = peers
+        if let Some(peer) = self
+            .peers
             .iter()
             .find(|it| it.public_key.is_empty() && it.allowed_ips.iter().any(covers_address))
         {
             let text = format!("routed by the kernel to {}, not encrypted", peer.endpoint);
             step("route", text, true);
-            continue;
+            return;
         }
-        let via = plan
+
+        self.trace_tunnel(address, lease, step);
+    }
+
+    /// Traces the encrypted path to an address in the subnet of `lease`.
+    fn trace_tunnel(
+        &self,
+        address: &IpAddr,
+        lease: &Lease,
+        step: &mut impl FnMut(&str, String, bool),
+    ) {
+        let node = lease.node();
+        let via = self
+            .plan
             .peers
             .iter()
             .find(|(_, peer)| peer.allowed_ips.iter().any(|network| network.contains(address)));
         let Some((key, peer)) = via else {
             step("path", "no peer routes this address".to_owned(), false);
-            continue;
+            return;
         };
         if peer.node != node {
             let relay = peer.node.map_or_else(
                 || "an external peer".to_owned(),
-                |id| format!("node `{}`", endpoints.node_name(id)),
+                |id| format!("node `{}`", self.endpoints.node_name(id)),
             );
             step("relay", format!("not directly reachable: relayed through {relay}"), true);
-            if let Some(direct) = peers.iter().find(|it| it.node == node && never_replied(it)) {
+            if let Some(direct) = self.peers.iter().find(|it| it.node == node && never_replied(it))
+            {
                 step("direct", blocked_port_message(direct), false);
             }
         }
-        match peers.iter().find(|it| it.public_key == key.to_string()) {
+
+        match self.peers.iter().find(|it| it.public_key == key.to_string()) {
             None => step("peer", "this node has no overlay interface".to_owned(), false),
             Some(peer) => {
                 let age = peer.latest_handshake.map_or_else(
@@ -136,11 +192,12 @@ pub(crate) fn trace(
                 }
             }
         }
+
         if let Some(node) = node
-            && is_unreachable_from(&state, control.node_id(), node)
-            && peers.iter().any(|peer| peer.node == Some(node) && sent_only_initiations(peer))
+            && is_unreachable_from(&self.state, self.me, node)
+            && self.peers.iter().any(|peer| peer.node == Some(node) && sent_only_initiations(peer))
         {
-            let name = endpoints.node_name(node);
+            let name = self.endpoints.node_name(node);
             let port = lease.backend_data.port.map_or_else(String::new, |port| format!(" {port}"));
             let text = format!(
                 "UDP{port} is probably blocked on `{name}`: this node receives its packets, but it receives none from \
@@ -149,11 +206,6 @@ pub(crate) fn trace(
             step("direct", text, false);
         }
     }
-    let addresses = match virtual_address {
-        Some(address) => vec![address.to_string()],
-        None => targets.iter().map(ToString::to_string).collect(),
-    };
-    Ok(NetworkTrace { host: host.to_owned(), addresses, steps })
 }
 
 /// The size of a handshake initiation in bytes.

@@ -129,6 +129,7 @@ fn build_parts(
         parts.push((key, builder.build_part()));
         Ok(())
     };
+
     if changed.members {
         add_part(NODES_PART.to_owned(), &|zone| {
             zone.local_node(&settings.listen_addresses);
@@ -137,6 +138,7 @@ fn build_parts(
             }
         })?;
     }
+
     let mut objects: BTreeSet<(String, String)> = changed.objects;
     for key in changed.replicas {
         let part = format!("{}/{}/{}", key.group, key.name, key.index);
@@ -147,50 +149,67 @@ fn build_parts(
         })?;
         objects.insert((key.group, key.name));
     }
+
     for (group, object) in objects {
         let part = format!("{group}/{object}");
         add_part(part, &|zone| {
-            // The names for all replicas of an object exist even if none is ready.
-            let names = || [object.as_str()].into_iter().chain(endpoints.aliases(&group, &object));
-            for network in endpoints.networks(&group, &object) {
-                for name in names() {
-                    zone.headless(network, &group, name);
-                }
-            }
-            let addresses = endpoints.service_addresses(&group, &object);
-            for (network, address) in addresses.filter(|(_, it)| settings.routed.contains(it)) {
-                let names: Vec<&str> = names().collect();
-                zone.service_address(network, &group, &names, address);
-            }
-            for (network, aliases, addresses) in endpoints.network_aliases(local, &group, &object) {
-                let mut own = endpoints.service_addresses(&group, &object);
-                let virtual_address = own
-                    .find(|(on, address)| *on == network && settings.routed.contains(address))
-                    .map(|(_, address)| [IpAddr::V4(address)]);
-
-                for alias in aliases {
-                    // A name of the service means the same to all groups.
-                    let shared = virtual_address.as_ref().filter(|_| names().any(|it| it == alias));
-                    zone.network_alias(network, alias, shared.map_or(&addresses[..], |it| &it[..]));
-                }
-            }
-            let all: Vec<_> = endpoints.for_object(local, &group, &object).collect();
-            let running: Vec<_> = endpoints.running(local, &group, &object).collect();
-            if running != all {
-                for it in running {
-                    for name in names() {
-                        zone.task(it.network, &group, name, it.address);
-                    }
-                }
-            }
-            for_each_replica(endpoints, all.into_iter(), |it| {
-                for name in names() {
-                    zone.shared_records(&Replica { name, ..*it });
-                }
-            });
+            add_object_records(zone, endpoints, local, settings, &group, &object);
         })?;
     }
     Ok(parts)
+}
+
+/// Adds the records that the replicas of an object share.
+fn add_object_records(
+    zone: &mut ZoneBuilder,
+    endpoints: &Endpoints,
+    local: &LocalEndpoints,
+    settings: &ZoneSettings,
+    group: &str,
+    object: &str,
+) {
+    // The names for all replicas of an object exist even if none is ready.
+    let names = || [object].into_iter().chain(endpoints.aliases(group, object));
+    for network in endpoints.networks(group, object) {
+        for name in names() {
+            zone.headless(network, group, name);
+        }
+    }
+
+    let addresses = endpoints.service_addresses(group, object);
+    for (network, address) in addresses.filter(|(_, it)| settings.routed.contains(it)) {
+        let names: Vec<&str> = names().collect();
+        zone.service_address(network, group, &names, address);
+    }
+
+    for (network, aliases, addresses) in endpoints.network_aliases(local, group, object) {
+        let mut own = endpoints.service_addresses(group, object);
+        let virtual_address = own
+            .find(|(on, address)| *on == network && settings.routed.contains(address))
+            .map(|(_, address)| [IpAddr::V4(address)]);
+
+        for alias in aliases {
+            // A name of the service means the same to all groups.
+            let shared = virtual_address.as_ref().filter(|_| names().any(|it| it == alias));
+            zone.network_alias(network, alias, shared.map_or(&addresses[..], |it| &it[..]));
+        }
+    }
+
+    let all: Vec<_> = endpoints.for_object(local, group, object).collect();
+    let running: Vec<_> = endpoints.running(local, group, object).collect();
+    if running != all {
+        for it in running {
+            for name in names() {
+                zone.task(it.network, group, name, it.address);
+            }
+        }
+    }
+
+    for_each_replica(endpoints, all.into_iter(), |it| {
+        for name in names() {
+            zone.shared_records(&Replica { name, ..*it });
+        }
+    });
 }
 
 fn for_each_replica<'a>(

@@ -4,7 +4,7 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
 use jiff::Timestamp;
-use smr_engine::PullProgress;
+use smr_engine::{Container, PullProgress};
 use smr_model::{EngineSpec, ReasonCode, ReplicaKey, SecretFile};
 use smr_reconcile::{Action, ActionError, ActionErrorKind, ActionKind, Outcome};
 use smr_replicas::Command;
@@ -99,6 +99,7 @@ impl ControlLoop {
             .publisher
             .drain(&key, &action)
             .filter(|_| !self.controller.is_failing_over(&key));
+
         let text = match &action {
             // It may name a host path that an older version recorded.
             Action::Claim { .. } => self.controller.masked(&key, &action.to_string()),
@@ -109,6 +110,7 @@ impl ControlLoop {
         if !matches!(action, Action::Connect { .. }) {
             self.deps.debug.add(&key, Timestamp::now(), &text);
         }
+
         let cancel = CancellationToken::new();
         self.cancels.insert(key.clone(), cancel.clone());
         let kind = action.kind();
@@ -125,6 +127,7 @@ impl ControlLoop {
             }
             _ => None,
         };
+
         let engine = Arc::clone(&self.deps.engine);
         let (executor, routes) = (Arc::clone(&self.executor), Arc::clone(&self.deps.routes));
         let messages = self.deps.messages.clone();
@@ -136,14 +139,11 @@ impl ControlLoop {
             // options make the container leave a network and join it again.
             if let Action::Update { id, spec: Some(spec), .. } = &action
                 && let Some(container) = executor.inspect(id).await
-                && (!spec.options.network_options.is_empty()
-                    || spec
-                        .networks
-                        .iter()
-                        .any(|it| !container.addresses.contains_key(&it.network)))
+                && joins_network(spec, &container)
             {
                 routes.suspend(&container).await;
             }
+
             let report = |progress: PullProgress| {
                 let (key, progress) = (key.clone(), progress.to_string());
                 let _ = messages.send(Message::PullProgress { key, progress });
@@ -170,6 +170,7 @@ impl ControlLoop {
                     message: "no longer needed".to_owned(),
                 }),
             };
+
             let is_started = matches!(outcome, Outcome::Started | Outcome::Resumed(_));
             if let Some(id) = started.filter(|_| is_started || kind == ActionKind::Update)
                 && let Some(container) = executor.inspect(&id).await
@@ -181,6 +182,7 @@ impl ControlLoop {
                 routes.started(&container).await;
                 let _ = messages.send(Message::Started(Box::new(container)));
             }
+
             if let Outcome::Created(created) = &outcome {
                 let warnings = executor.warnings(&key, &created.id);
                 let _ = messages.send(Message::Warnings { key: key.clone(), warnings });
@@ -257,4 +259,10 @@ impl ControlLoop {
             }
         });
     }
+}
+
+/// Returns whether an update to `spec` may make the container join a network.
+fn joins_network(spec: &EngineSpec, container: &Container) -> bool {
+    !spec.options.network_options.is_empty()
+        || spec.networks.iter().any(|it| !container.addresses.contains_key(&it.network))
 }

@@ -194,6 +194,7 @@ impl<'a> Copier<'a> {
         } else {
             Duration::from_hours(24 * 30)
         };
+
         // The name is random, because another engine on this host may have a volume of the same name.
         let socket = (input.is_some() || output.is_some())
             .then(|| format!("socket-{:016x}", fastrand::u64(..)));
@@ -203,6 +204,7 @@ impl<'a> Copier<'a> {
             stdin: task.socket.is_some(),
             ..ExecRequest::default()
         };
+
         let stalled = |_| Failure::Stalled(STALL_TIMEOUT, Quote::default());
         let mut session =
             self.jobs.engine.exec(&self.name, request).await.map_err(engine_failed)?;
@@ -213,6 +215,7 @@ impl<'a> Copier<'a> {
                 .await
                 .map_err(stalled)?;
         }
+
         let smr_engine::ExecSession { input: stdin, output: mut chunks, control } = session;
         let mut feed = pin!(async move {
             let mut input = input.unwrap_or_else(|| stream::empty().boxed());
@@ -222,6 +225,7 @@ impl<'a> Copier<'a> {
             drop(stdin);
             std::future::pending::<()>().await;
         });
+
         let mut stdout = Vec::new();
         let mut stderr = Vec::new();
         let mut error = String::new();
@@ -247,6 +251,7 @@ impl<'a> Copier<'a> {
                 }
                 _ => {}
             }
+
             while let Some(end) = stderr.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = stderr.drain(..=end).collect();
                 match serde_json::from_slice(&line) {
@@ -256,6 +261,7 @@ impl<'a> Copier<'a> {
                 }
             }
         }
+
         match control.exit_code().await.map_err(engine_failed)? {
             0 => Ok(stdout),
             // The engine reports on standard output that a command cannot start.

@@ -44,6 +44,21 @@ impl ExecOutcome {
             && self.file_errors == self.vanished_files
     }
 
+    /// Records a line of standard error. `text` is its readable form.
+    fn record_stderr(&mut self, line: &[u8], text: &str) {
+        if !text.contains("NOTICE:") {
+            self.first_error.get_or_insert_with(|| Quote::new(text));
+        }
+        // After errors of files, restic's last line only counts them.
+        if self.file_errors == self.vanished_files {
+            self.error = Quote::new(text);
+        }
+        if let Some(error @ Line::Error { .. }) = Line::parse(line) {
+            self.file_errors += 1;
+            self.vanished_files += u64::from(error.is_vanished_file());
+        }
+    }
+
     /// Fails unless the exit code is 0.
     pub(super) fn success(self, what: &str) -> Result<Self> {
         match self.code {
@@ -134,6 +149,7 @@ impl Work<'_> {
         let mut deadline = Instant::now() + limit;
         let [mut stdout, mut stderr] = [BytesMut::new(), BytesMut::new()];
         let stalled = |ended: &ExecOutcome| Failure::Stalled(limit, ended.error.clone());
+
         loop {
             let chunk =
                 timeout_at(deadline, session.output.next()).await.map_err(|_| stalled(&ended))?;
@@ -152,21 +168,13 @@ impl Work<'_> {
                 (Some(chunk), _) => stdout.extend_from_slice(&chunk.bytes),
                 (None, _) => {}
             }
+
             for line in take_lines(&mut stderr, is_last)? {
                 let text = Line::error_text(&line);
                 self.log_output(Channel::Stderr, &text);
-                if !text.contains("NOTICE:") {
-                    ended.first_error.get_or_insert_with(|| Quote::new(&text));
-                }
-                // After errors of files, restic's last line only counts them.
-                if ended.file_errors == ended.vanished_files {
-                    ended.error = Quote::new(&text);
-                }
-                if let Some(error @ Line::Error { .. }) = Line::parse(&line) {
-                    ended.file_errors += 1;
-                    ended.vanished_files += u64::from(error.is_vanished_file());
-                }
+                ended.record_stderr(&line, &text);
             }
+
             for line in take_lines(&mut stdout, is_last)? {
                 match (&mut output, Line::parse(&line)) {
                     (Output::Lines(read), _) => read(&line),
@@ -186,6 +194,7 @@ impl Work<'_> {
                 }
                 deadline = Instant::now() + limit;
             }
+
             if is_last {
                 drop(output);
                 ended.code = session.control.exit_code().await.map_err(engine_failed)?;

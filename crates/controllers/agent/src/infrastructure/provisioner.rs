@@ -156,45 +156,28 @@ impl Provisioner<'_> {
             Err(error) => return Outcome::failed(&error),
         };
         let message = differences.join("; ");
+
         if !ours && *key == cluster_network() {
             return match self.remove_foreign_cluster().await {
-                Ok(()) => match self.engine.ensure_network(request).await {
-                    Ok(_) => Outcome::ready(),
-                    Err(error) => Outcome::failed(&error),
-                },
+                Ok(()) => self.recreate_network(request).await,
                 Err(outcome) => outcome,
             };
         }
         if !ours {
-            let name = &request.name;
-            let existing = self.engine.network(name).await.ok().flatten();
-            let project = existing.and_then(|existing| {
-                existing.labels.get(smr_model::COMPOSE_PROJECT_LABEL).cloned()
-            });
-            let message = match project {
-                Some(project) => format!(
-                    "network `{name}` already exists and belongs to the Compose project `{project}`; move that \
-                     into the cluster with `smrctl apply . --take-over`"
-                ),
-                None => {
-                    format!(
-                        "network `{name}` already exists and was not created by smr; remove it with `docker network rm`"
-                    )
-                }
-            };
-            return Outcome::new(MadeState::Failed, message);
+            return self.name_conflict(&request.name).await;
         }
-        if !differences.iter().any(|it| it.starts_with("address range") || it.starts_with("driver"))
-        {
+
+        let must_recreate = differences
+            .iter()
+            .any(|it| it.starts_with("address range") || it.starts_with("driver"));
+        if !must_recreate {
             tracing::debug!(network = %request.name, differs = %message, "leaving the network unchanged");
             return if is_lost { self.restore_bridge(request).await } else { Outcome::ready() };
         }
+
         if self.engine.remove_network(&request.name).await.is_ok() {
             tracing::info!(network = %request.name, differs = %message, "recreating the network");
-            return match self.engine.ensure_network(request).await {
-                Ok(_) => Outcome::ready(),
-                Err(error) => Outcome::failed(&error),
-            };
+            return self.recreate_network(request).await;
         }
         let message = format!(
             "network `{}` on the engine does not match this node's current subnet ({message}); it will be recreated \
@@ -202,6 +185,33 @@ impl Provisioner<'_> {
             request.name
         );
         Outcome::new(MadeState::Waiting, message)
+    }
+
+    /// Creates a network whose predecessor has just been removed.
+    async fn recreate_network(self, request: &NetworkRequest) -> Outcome {
+        match self.engine.ensure_network(request).await {
+            Ok(_) => Outcome::ready(),
+            Err(error) => Outcome::failed(&error),
+        }
+    }
+
+    /// Returns the failure for a name that belongs to a network that smr did not create.
+    async fn name_conflict(self, name: &str) -> Outcome {
+        let existing = self.engine.network(name).await.ok().flatten();
+        let project = existing
+            .and_then(|existing| existing.labels.get(smr_model::COMPOSE_PROJECT_LABEL).cloned());
+        let message = match project {
+            Some(project) => format!(
+                "network `{name}` already exists and belongs to the Compose project `{project}`; move that \
+                 into the cluster with `smrctl apply . --take-over`"
+            ),
+            None => {
+                format!(
+                    "network `{name}` already exists and was not created by smr; remove it with `docker network rm`"
+                )
+            }
+        };
+        Outcome::new(MadeState::Failed, message)
     }
 
     /// Recreates the deleted bridge of a network that still exists in the engine.

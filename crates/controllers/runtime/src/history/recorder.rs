@@ -88,12 +88,13 @@ impl Recorder {
     async fn sample(&self, per_interval: u32) {
         let Ok(mut counters) = self.counters.try_lock() else { return };
         let min_age = interval(self.latest.borrow().len()) / per_interval;
-        if counters
+        let is_recent = counters
             .get(HOST)
-            .is_some_and(|it| Timestamp::now().duration_since(it.0).unsigned_abs() < min_age)
-        {
+            .is_some_and(|it| Timestamp::now().duration_since(it.0).unsigned_abs() < min_age);
+        if is_recent {
             return;
         }
+
         let (before, mut sums) =
             (std::mem::take(&mut *counters), BTreeMap::<String, (f64, u64)>::new());
         let mut add = |name: String,
@@ -111,9 +112,11 @@ impl Recorder {
             }
             counters.insert(source, (now, cpu));
         };
+
         if let Ok(host) = machine::read().await {
             add(HOST.to_owned(), HOST.to_owned(), None, host.cpu, host.memory);
         }
+
         let (control, mut latest) = (&self.local.control, Vec::new());
         for (replica, node) in control
             .keys(&STATUSES)
@@ -138,6 +141,7 @@ impl Recorder {
                 latest.push(ReplicaSample { replica, cpu: used.cpu, memory: used.memory });
             }
         }
+
         self.latest.send_replace(latest);
         self.with_day(|day, now| {
             for (name, (cores, memory)) in sums {

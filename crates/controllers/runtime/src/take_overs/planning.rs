@@ -123,47 +123,8 @@ pub(super) async fn from_compose(
     apply: &ApplyRequest,
 ) -> Result<Plan, ApiError> {
     let (name, engine) = (&apply.compose.projects[0], Engine::new(control, node.node_id));
-
-    let mut inspections = BTreeMap::new();
-    for container in &node.containers {
-        let is_own = ComposeProject::has(name, container);
-        if is_own || container.is_running {
-            let found = engine.get(&format!("containers/{}/json", encoded(&container.id))).await?;
-            inspections.insert(container.id.clone(), found.unwrap_or_default());
-        }
-
-        let image = &container.image_id;
-        if is_own && !inspections.contains_key(image) {
-            let found = engine.get(&format!("images/{}/json", encoded(image))).await.ok().flatten();
-            inspections.extend(found.map(|found| (image.clone(), found)));
-        }
-    }
-
-    // The replicas of a project that has moved already are no neighbours.
-    let own = node.containers.iter().filter(|it| ComposeProject::has(name, it));
-    let networks: BTreeSet<&String> = own.flat_map(|it| &it.networks).collect();
-    for network in networks {
-        let network = engine.network(network).await?.unwrap_or_default();
-        let attached: Vec<&String> =
-            network["Containers"].as_object().into_iter().flatten().map(|it| it.0).collect();
-
-        for id in attached {
-            if !inspections.contains_key(id) {
-                let found = engine.get(&format!("containers/{}/json", encoded(id))).await?;
-                inspections.insert(id.clone(), found.unwrap_or_default());
-            }
-        }
-    }
-
-    let mut image_ids = BTreeMap::new();
-    for definition in &apply.definitions {
-        let Spec::Containers(spec, _) = &definition.spec else { continue };
-        let reference = spec.image_reference();
-        let found =
-            engine.get(&format!("images/{}/json", encoded(&reference))).await.ok().flatten();
-        image_ids
-            .extend(found.and_then(|image| Some((reference, image["Id"].as_str()?.to_owned()))));
-    }
+    let inspections = inspect_project(engine, node, name).await?;
+    let image_ids = local_image_ids(engine, &apply.definitions).await;
 
     let project = ComposeProject {
         name,
@@ -210,6 +171,62 @@ pub(super) async fn from_compose(
             && !matches!(control.pushed_image(image), Ok(Some(_)))
     });
     Ok(plan)
+}
+
+/// Returns what [`ComposeProject::inspections`] needs for the project `name`.
+async fn inspect_project(
+    engine: Engine<'_>,
+    node: &NodeNeighbours,
+    name: &str,
+) -> Result<BTreeMap<String, Value>, ApiError> {
+    let mut inspections = BTreeMap::new();
+    for container in &node.containers {
+        let is_own = ComposeProject::has(name, container);
+        if is_own || container.is_running {
+            let found = engine.get(&format!("containers/{}/json", encoded(&container.id))).await?;
+            inspections.insert(container.id.clone(), found.unwrap_or_default());
+        }
+
+        let image = &container.image_id;
+        if is_own && !inspections.contains_key(image) {
+            let found = engine.get(&format!("images/{}/json", encoded(image))).await.ok().flatten();
+            inspections.extend(found.map(|found| (image.clone(), found)));
+        }
+    }
+
+    // The replicas of a project that has moved already are no neighbours.
+    let own = node.containers.iter().filter(|it| ComposeProject::has(name, it));
+    let networks: BTreeSet<&String> = own.flat_map(|it| &it.networks).collect();
+    for network in networks {
+        let network = engine.network(network).await?.unwrap_or_default();
+        let attached: Vec<&String> =
+            network["Containers"].as_object().into_iter().flatten().map(|it| it.0).collect();
+
+        for id in attached {
+            if !inspections.contains_key(id) {
+                let found = engine.get(&format!("containers/{}/json", encoded(id))).await?;
+                inspections.insert(id.clone(), found.unwrap_or_default());
+            }
+        }
+    }
+    Ok(inspections)
+}
+
+/// Returns the id that each image reference of the definitions has on the engine.
+async fn local_image_ids(
+    engine: Engine<'_>,
+    definitions: &[Definition],
+) -> BTreeMap<String, String> {
+    let mut image_ids = BTreeMap::new();
+    for definition in definitions {
+        let Spec::Containers(spec, _) = &definition.spec else { continue };
+        let reference = spec.image_reference();
+        let found =
+            engine.get(&format!("images/{}/json", encoded(&reference))).await.ok().flatten();
+        image_ids
+            .extend(found.and_then(|image| Some((reference, image["Id"].as_str()?.to_owned()))));
+    }
+    image_ids
 }
 
 pub(super) async fn from_swarm(

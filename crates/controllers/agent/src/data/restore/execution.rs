@@ -141,6 +141,7 @@ impl<'a> Execution<'a> {
         };
         let keep_staged = |files| drop(self.staged.set(files));
         let note_effect = |effect| self.is_unproven.store(effect == Effect::Unknown, Relaxed);
+
         match command {
             RestoreCommand::CheckWritable => self.check_writable().await.map_err(not_saved),
             RestoreCommand::Verify => backups.verify(snapshot).await.map_err(not_verified),
