@@ -36,7 +36,7 @@ const STARTTLS_PORT: u16 = 587;
 const IMPLICIT_TLS_PORT: u16 = 465;
 /// The port of a mail server on the local machine.
 const LOCAL_SMTP_PORT: u16 = 25;
-/// The timeout for the reply to `QUIT_TIMEOUT`, which does not affect the result.
+/// The timeout for the reply to `QUIT`, which does not affect the result.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends a message to all recipients of the receiver within `limit`.

@@ -14,7 +14,7 @@ use crate::{Decision, Job};
 
 /// The time between a failure and its retry.
 const RETRY_DELAY: SignedDuration = SignedDuration::from_secs(10);
-/// The most runs of one replica retry_at a time with `overlap: allow`.
+/// The most runs of one replica at a time with `overlap: allow`.
 const MAX_PARALLEL: usize = 20;
 
 pub(crate) struct Runs<'a> {
