@@ -50,6 +50,7 @@ pub fn unpack(reader: impl Read, destination: &Path, is_contents: bool) -> io::R
     let is_directory = destination.is_dir();
     let destination =
         &if is_directory { destination.canonicalize()? } else { destination.to_owned() };
+
     // The name of the first entry, and its target path.
     let mut root: Option<(PathBuf, PathBuf)> = None;
     let mut directories = Vec::new();
@@ -68,19 +69,11 @@ pub fn unpack(reader: impl Read, destination: &Path, is_contents: bool) -> io::R
             let target = target.components().collect();
             root = Some((name.clone(), target));
         }
+
         let Some((root_name, root)) = &root else { continue };
-        let resolve = |name: &Path| {
-            let relative = name.strip_prefix(root_name).map_err(|_| outside(name))?;
-            let mut path = root.clone();
-            for component in relative {
-                if path.is_symlink() {
-                    return Err(outside(name));
-                }
-                path.push(component);
-            }
-            Ok(path)
-        };
+        let resolve = |name: &Path| target_path(name, root_name, root);
         let path = resolve(&name)?;
+
         match kind {
             EntryType::Directory if path.is_symlink() => {
                 return Err(outside(&name));
@@ -105,11 +98,25 @@ pub fn unpack(reader: impl Read, destination: &Path, is_contents: bool) -> io::R
             _ => {}
         }
     }
+
     // Set directory permissions last, because a directory may be read-only.
     for (path, mode) in directories.into_iter().rev() {
         fs::set_permissions(path, fs::Permissions::from_mode(mode & 0o777))?;
     }
     Ok(())
+}
+
+/// Maps an entry below `root_name` to its path below `root`. Refuses a path through a symlink.
+fn target_path(name: &Path, root_name: &Path, root: &Path) -> io::Result<PathBuf> {
+    let relative = name.strip_prefix(root_name).map_err(|_| outside(name))?;
+    let mut path = root.to_owned();
+    for component in relative {
+        if path.is_symlink() {
+            return Err(outside(name));
+        }
+        path.push(component);
+    }
+    Ok(path)
 }
 
 /// Writes a file under another name first, so that an interrupted copy does not destroy the one that it replaces.

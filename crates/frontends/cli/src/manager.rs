@@ -68,16 +68,9 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
     let config = ConfigArg { config: args.config.clone() };
     let base = node::load(settings, &config)?;
     let mut overrides = flags::overrides(args, &base, &settings.host())?;
-    // A node cannot be renamed, so writing another name into the file would only mislead.
-    let recorded = local::recorded_name(&base.clone().override_with(&overrides)?);
-    if let Some(at) = overrides.iter().position(|it| it.key == "node.name" && it.value != recorded)
-    {
-        let ignored = overrides.remove(at).value;
-        settings.printer.note(format_args!(
-            "warning: ignoring the name `{ignored}`; the node keeps `{recorded}`, the name of its first start"
-        ));
-    }
+    keep_recorded_name(settings, &base, &mut overrides)?;
     let loaded = base.override_with(&overrides)?;
+
     if is_running(&loaded)? {
         return Err(Error::AlreadyRunning { dir: loaded.data.dir });
     }
@@ -88,6 +81,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
         true => None,
         false => block_on(container::image(settings, args, &loaded))?,
     };
+
     let explicit_path = args.config.as_deref();
     let (file, mut unsaved) = config_file::write(settings, explicit_path, &loaded, overrides)?;
     if args.service {
@@ -96,6 +90,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
             .line("`smrmgr service-install` and `smrmgr service-start` start the node")?;
         return Ok(DONE);
     }
+
     let log = match image {
         Some(image) => {
             let token = node::token_for_container(&loaded)?;
@@ -117,6 +112,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
             log.display().to_string()
         }
     };
+
     let listen = loaded.api.listen.clone();
     let dir = loaded.data.dir.clone();
     let local = LocalNode::from_config(loaded);
@@ -124,6 +120,7 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
         local.wait_until_ready(settings, ACTIVATE_TIMEOUT.min(args.timeout.0)).await;
         Ok(())
     })?;
+
     settings.printer.line("Node started successfully!")?;
     settings.printer.line(format_args!("name: {}", local.name))?;
     for address in listen {
@@ -132,6 +129,23 @@ fn start(settings: &Settings, args: &ManagerStartArgs) -> Outcome {
     settings.printer.line(format_args!("log: {log}"))?;
     reactivate(settings, &local, &drain_marker_path(settings, &dir))?;
     Ok(DONE)
+}
+
+/// A node cannot be renamed, so writing another name into the file would only mislead.
+fn keep_recorded_name(
+    settings: &Settings,
+    base: &Config,
+    overrides: &mut Vec<Override>,
+) -> Result<(), Error> {
+    let recorded = local::recorded_name(&base.clone().override_with(overrides)?);
+    if let Some(at) = overrides.iter().position(|it| it.key == "node.name" && it.value != recorded)
+    {
+        let ignored = overrides.remove(at).value;
+        settings.printer.note(format_args!(
+            "warning: ignoring the name `{ignored}`; the node keeps `{recorded}`, the name of its first start"
+        ));
+    }
+    Ok(())
 }
 
 fn token_file_override(path: &Path) -> Override {

@@ -57,6 +57,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             smr_cli_runtime::prompt::confirm(settings.printer, &question)?;
         }
     }
+
     if let Some(project) = &args.builds_from {
         let promoted = image::build::promote(&client, project, &builds).await?;
         query.builds = serde_json::json!(promoted).to_string();
@@ -70,12 +71,27 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         query.builds =
             serde_json::json!(image::build::ship(settings, &client, builds).await?).to_string();
     }
+
     let response = send(settings, &client, &input, query).await?;
     report_orphans(settings, &input, &response, &args);
+    print_results(settings, &input, &response, &args)?;
+
+    if args.waiting.wait && !args.dry_run {
+        wait::run(settings, &client, &input.body, &response, &args.waiting).await?;
+    }
+    Ok(DONE)
+}
+
+fn print_results(
+    settings: &Settings,
+    input: &ApplyInput,
+    response: &ApplyResponse,
+    args: &ApplyArgs,
+) -> Result<(), Error> {
     let printer = settings.printer;
     match args.output.output {
-        Output::Json => printer.json(&response)?,
-        Output::Yaml => printer.yaml(&response)?,
+        Output::Json => printer.json(response)?,
+        Output::Yaml => printer.yaml(response)?,
         Output::Name => {
             for result in &response.results {
                 printer.line(&result.key)?;
@@ -102,6 +118,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
                     (false, _) => format!("object proposed for apply: {}", result.key.kind),
                 })?;
             }
+
             for follower in response.followers.iter().filter(|it| !it.changes.is_empty()) {
                 let would = if args.dry_run { "would roll" } else { "rolls" };
                 let names = follower.changes.iter().map(|change| change.path.as_str());
@@ -113,10 +130,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             }
         }
     }
-    if args.waiting.wait && !args.dry_run {
-        wait::run(settings, &client, &input.body, &response, &args.waiting).await?;
-    }
-    Ok(DONE)
+    Ok(())
 }
 
 /// Says what happens to the objects that were deleted from a Compose project since its last apply.

@@ -190,6 +190,7 @@ async fn show(
         resource: target.map(Target::short),
         ..EventQuery::default()
     };
+
     let group = settings
         .only_group
         .as_ref()
@@ -207,6 +208,7 @@ async fn show(
             print(settings, args.output, event)
         }
     };
+
     if ends || is_readable {
         let EventList { revision, mut items } = client.events(&query).await?;
         items.retain(is_shown);
@@ -225,6 +227,7 @@ async fn show(
         }
         query.from = Some(revision + 1);
     }
+
     if !settings.printer.is_terminal() && stderr_is_terminal() {
         // Without this note, `smrctl events | tail` would appear to hang.
         settings

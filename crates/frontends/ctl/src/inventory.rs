@@ -204,6 +204,7 @@ pub(super) async fn wait_until_created(
             }
             return Ok(());
         }
+
         let since = if now.failed.is_empty() {
             failing.take()
         } else {
@@ -222,6 +223,7 @@ pub(super) async fn wait_until_created(
                 missing: now.missing,
             });
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
         response = fetch_nodes(client).await?;
     }

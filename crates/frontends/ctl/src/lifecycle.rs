@@ -121,6 +121,7 @@ async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs
             Ok((group.to_owned(), replica.to_owned(), before, response))
         })
         .await?;
+
     for warning in &response.warnings {
         settings.printer.note(format_args!("warning: {}", warning.message));
     }
@@ -134,6 +135,7 @@ async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs
         }
         None => {}
     }
+
     // Scripts written for simplecontainer read these lines. On a terminal, the note above says more.
     let is_explained = settings.printer.is_terminal() && response.generation.is_some();
     for replica in response.replicas.iter().filter(|_| !is_explained) {
@@ -142,6 +144,7 @@ async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs
             smr_model::DEFAULT_PREFIX
         ))?;
     }
+
     if !args.waiting.wait {
         return Ok(DONE);
     }
@@ -161,6 +164,7 @@ async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs
         waiting::rolled_out(settings, &client, &key, generation, &args.waiting).await?;
         return Ok(DONE);
     }
+
     let restarted =
         before.into_iter().filter(|it| response.replicas.contains(&it.key.generated_name()));
     let tokens: BTreeMap<_, _> = restarted.map(|it| (it.key, it.restart_token)).collect();

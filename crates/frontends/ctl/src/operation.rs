@@ -128,6 +128,7 @@ pub(super) async fn wait(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
+
     let failed = runs.iter().find(|it| it.progress.state != JobRunState::Completed);
     if failed.is_some() || runs.is_empty() {
         let why = failed.map_or_else(
@@ -140,6 +141,7 @@ pub(super) async fn wait(
             format!("`smrctl operation logs {id}` has the details"),
         ));
     }
+
     if shows_steps {
         settings
             .printer

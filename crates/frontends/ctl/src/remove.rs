@@ -7,6 +7,7 @@ use smr_cli_runtime::{
     error::Error,
     settings::{Persona, Settings},
 };
+use smr_client::Client;
 use smr_model::{Feature, Kind, ObjectKey, ObjectRef, SourceName, parse_for_removal};
 use smr_pack::SourceText;
 use smr_wire::{DeleteQuery, DeleteResponse};
@@ -37,6 +38,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
             Source::NotAPath => keys.push(named_object(settings, name).await?),
         }
     }
+
     if !args.volumes {
         pieces.retain(|piece| {
             let kept = volume_of_project(piece);
@@ -46,6 +48,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
             kept.is_none()
         });
     }
+
     let defined_keys = pieces.iter().flat_map(keys_of).collect::<Vec<_>>();
     let applications: Vec<ObjectKey> =
         keys.iter().chain(&defined_keys).filter(|key| key.kind == Kind::Gitops).cloned().collect();
@@ -61,13 +64,14 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     if !args.yes {
         applications::confirm_removal(settings, &applications).await?;
     }
+
     // Networks and volumes last: they cannot be removed while containers use them.
     keys.sort_by_key(|key| matches!(key.kind, Kind::Network | Kind::Volume));
     let client = settings.client()?;
     // The leader prunes them after the response, which therefore does not list them.
     let awaited = if args.wait { applications.as_slice() } else { &[] };
     let pruned = applications::pruned_with(&client, awaited).await?;
-    let printer = settings.printer;
+
     let options = DeleteQuery { volumes: args.volumes, ..DeleteQuery::default() };
     let mut responses = Vec::new();
     if !pieces.is_empty() {
@@ -76,57 +80,92 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
             let what = "remove FILE without --volumes";
             crate::nodes::require_feature(&client, Feature::SafeDefaults, what).await?;
         }
-        let body = Body::new(pieces);
-        if body.is_empty() {
-            return Err(source::no_definitions(&args.sources));
-        }
-        let query = DeleteQuery {
-            source: Some(body.source.clone()),
-            projects: body.projects(),
-            ..options.clone()
-        };
-        let response = client.remove(&query, body.text.clone()).await.map_err(|err| match err {
-            smr_client::Error::Api(err) => Error::from(body.localize(*err)),
-            err => err.into(),
-        })?;
-        for key in &response.deleted {
-            printer.line(match settings.persona {
-                _ if body.is_project => format!("{key}: removed"),
-                Persona::Smr => format!("object removed: {}", key.kind),
-                _ => format!("object proposed for deleting: {}", key.kind),
-            })?;
-        }
-        response.kept.iter().for_each(|volume| note_kept(settings, volume));
-        note_missing(settings, &response);
-        warn(settings, &response);
-        responses.push(response);
+        responses.push(remove_definitions(settings, &client, &args, pieces, &options).await?);
     }
     for name in projects {
-        let response = client.delete_project(name, &options).await?;
-        printer.lines(response.deleted.iter().map(|key| format!("{key}: removed")))?;
-        if !args.volumes {
-            printer.note("note: volumes are kept; use `--volumes` to remove them and their data");
-        }
-        warn(settings, &response);
-        responses.push(response);
+        responses.push(remove_project(settings, &client, name, &options).await?);
     }
     for key in keys {
-        let response = client.delete_with(&key, options.clone()).await.map_err(Error::from);
-        let response = response.map_err(|err| match err.is_not_found() {
-            true => Error::ResourceNotFound { resource: key.to_string(), hint: err.hint() },
-            false => err,
-        })?;
-        printer.line(match settings.persona {
-            Persona::Smr => format!("object removed: {}", key.kind),
-            _ => "object proposed for deleting".to_owned(),
-        })?;
-        warn(settings, &response);
-        responses.push(response);
+        responses.push(remove_object(settings, &client, &key, &options).await?);
     }
+
     if args.wait {
         waiting::removed(settings, &client, &responses, pruned, args.timeout.0).await?;
     }
     Ok(DONE)
+}
+
+async fn remove_definitions(
+    settings: &Settings,
+    client: &Client,
+    args: &RemoveArgs,
+    pieces: Vec<SourceText>,
+    options: &DeleteQuery,
+) -> Result<DeleteResponse, Error> {
+    let body = Body::new(pieces);
+    if body.is_empty() {
+        return Err(source::no_definitions(&args.sources));
+    }
+
+    let query = DeleteQuery {
+        source: Some(body.source.clone()),
+        projects: body.projects(),
+        ..options.clone()
+    };
+    let response = client.remove(&query, body.text.clone()).await.map_err(|err| match err {
+        smr_client::Error::Api(err) => Error::from(body.localize(*err)),
+        err => err.into(),
+    })?;
+
+    for key in &response.deleted {
+        settings.printer.line(match settings.persona {
+            _ if body.is_project => format!("{key}: removed"),
+            Persona::Smr => format!("object removed: {}", key.kind),
+            _ => format!("object proposed for deleting: {}", key.kind),
+        })?;
+    }
+    response.kept.iter().for_each(|volume| note_kept(settings, volume));
+    note_missing(settings, &response);
+    warn(settings, &response);
+    Ok(response)
+}
+
+async fn remove_project(
+    settings: &Settings,
+    client: &Client,
+    name: &str,
+    options: &DeleteQuery,
+) -> Result<DeleteResponse, Error> {
+    let response = client.delete_project(name, options).await?;
+
+    settings.printer.lines(response.deleted.iter().map(|key| format!("{key}: removed")))?;
+    if !options.volumes {
+        settings
+            .printer
+            .note("note: volumes are kept; use `--volumes` to remove them and their data");
+    }
+    warn(settings, &response);
+    Ok(response)
+}
+
+async fn remove_object(
+    settings: &Settings,
+    client: &Client,
+    key: &ObjectKey,
+    options: &DeleteQuery,
+) -> Result<DeleteResponse, Error> {
+    let response = client.delete_with(key, options.clone()).await.map_err(Error::from);
+    let response = response.map_err(|err| match err.is_not_found() {
+        true => Error::ResourceNotFound { resource: key.to_string(), hint: err.hint() },
+        false => err,
+    })?;
+
+    settings.printer.line(match settings.persona {
+        Persona::Smr => format!("object removed: {}", key.kind),
+        _ => "object proposed for deleting".to_owned(),
+    })?;
+    warn(settings, &response);
+    Ok(response)
 }
 
 /// Returns whether a source that is not a path names a Compose project. The name of a Docker

@@ -109,6 +109,7 @@ pub(crate) async fn wait_and_print(
                 Err(err) if err.is_unreachable() || is_leaderless(&err) => vec![err.to_string()],
                 Err(err) => return Err(err.into()),
             };
+
             if tokio::time::Instant::now() >= deadline {
                 let what = "served over HTTPS".to_owned();
                 return Err(Error::WaitTimeout { what, seconds: timeout.as_secs(), missing });

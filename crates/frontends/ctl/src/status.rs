@@ -110,30 +110,35 @@ fn print(
     project: Option<&str>,
     limit: usize,
 ) -> Result<(), Error> {
-    let line = |text: String| printer.paragraph(&text.replace(char::is_control, " "), 6);
-    let more = |total: usize| {
-        if total > limit {
-            line(format!("  and {} more: `--output wide`", total - limit))
-        } else {
-            Ok(())
-        }
-    };
+    print_problems(printer, report, limit)?;
+    print_recent(printer, report, limit)?;
+    print_items(printer, report, project, limit)?;
+    print_nodes_and_risks(printer, report, limit)
+}
+
+fn print_problems(printer: Printer, report: &Report, limit: usize) -> Result<(), Error> {
     if report.problems.is_empty() {
         printer.line("No problems.")?;
     } else {
         printer.alarm(&format!("{}:", count(report.problems.len(), "problem")))?;
     }
+
     for Problem { object, short_name, state, reason, help, since } in
         report.problems.iter().take(limit)
     {
         let object = short_name.as_ref().filter(|_| printer.is_terminal()).unwrap_or(object);
         let since = since.map(|it| format!(" since {}", local_time(it))).unwrap_or_default();
-        line(format!("  {object}: {}{since}: {reason}", state.replace('_', " ")))?;
+        print_wrapped(
+            printer,
+            &format!("  {object}: {}{since}: {reason}", state.replace('_', " ")),
+        )?;
         // A command stays on one line, so that it can be pasted.
         printer.line(format_args!("    next: {}", help.replace(char::is_control, " ")))?;
     }
-    more(report.problems.len())?;
+    print_omitted(printer, report.problems.len(), limit)
+}
 
+fn print_recent(printer: Printer, report: &Report, limit: usize) -> Result<(), Error> {
     let (mut failures, mut recent): (Vec<_>, Vec<_>) =
         report.recent.iter().rev().partition(|it| it.is_trouble);
     failures.sort_by_key(|it| std::cmp::Reverse(it.last));
@@ -142,6 +147,7 @@ fn print(
     recent.extend(failures.into_iter().chain(older_changes));
     recent.truncate(limit);
     recent.sort_by_key(|it| it.first);
+
     printer.lines((!recent.is_empty()).then_some("\nRecently:"))?;
     for it in recent {
         let repeats = if it.count > 1 {
@@ -149,16 +155,26 @@ fn print(
         } else {
             String::new()
         };
-        line(format!(
-            "  {} {} {}: {}{repeats}",
-            local_time(it.first),
-            if it.is_trouble { '!' } else { ' ' },
-            it.subject,
-            it.text
-        ))?;
+        print_wrapped(
+            printer,
+            &format!(
+                "  {} {} {}: {}{repeats}",
+                local_time(it.first),
+                if it.is_trouble { '!' } else { ' ' },
+                it.subject,
+                it.text
+            ),
+        )?;
     }
-    more(report.recent.len())?;
+    print_omitted(printer, report.recent.len(), limit)
+}
 
+fn print_items(
+    printer: Printer,
+    report: &Report,
+    project: Option<&str>,
+    limit: usize,
+) -> Result<(), Error> {
     printer.line("")?;
     let mut table = Table::new([
         if project.is_some() { "SERVICE" } else { "PROJECT" },
@@ -178,13 +194,16 @@ fn print(
             (urls, CellColour::Plain),
         ]);
     }
+
     if !report.items.is_empty() {
         printer.table(&table)?;
     } else if project.is_none() {
         printer.line("No projects yet: `smrctl apply FILE --wait` deploys one.")?;
     }
-    more(report.items.len())?;
+    print_omitted(printer, report.items.len(), limit)
+}
 
+fn print_nodes_and_risks(printer: Printer, report: &Report, limit: usize) -> Result<(), Error> {
     let list = |names: &[String]| {
         if names.len() > limit {
             format!("{} and {} more", names[..limit].join(", "), names.len() - limit)
@@ -194,20 +213,40 @@ fn print(
     };
     let nodes: Vec<_> =
         report.nodes.iter().map(|(state, names)| format!("{} {state}", list(names))).collect();
+
     printer.line("")?;
-    line(format!("Nodes: {}", nodes.join("; ")))?;
+    print_wrapped(printer, &format!("Nodes: {}", nodes.join("; ")))?;
     if !report.without_backup.is_empty() {
-        line(format!(
-            "Data without a backup: {} (`smrctl volume ls`)",
-            list(&report.without_backup)
-        ))?;
+        print_wrapped(
+            printer,
+            &format!(
+                "Data without a backup: {} (`smrctl volume ls`)",
+                list(&report.without_backup)
+            ),
+        )?;
     }
     if !report.on_one_node.is_empty() {
-        line(format!("All replicas on one node: {}", list(&report.on_one_node)))?;
+        print_wrapped(
+            printer,
+            &format!("All replicas on one node: {}", list(&report.on_one_node)),
+        )?;
         printer.line("  to spread them: smrctl cluster settings rebalance=continuous")?;
     }
     if let Some(note) = &report.unnotified {
-        line(format!("Note: {note}"))?;
+        print_wrapped(printer, &format!("Note: {note}"))?;
     }
     Ok(())
+}
+
+/// Says how many of a section's `total` lines were left out, if any.
+fn print_omitted(printer: Printer, total: usize, limit: usize) -> Result<(), Error> {
+    if total > limit {
+        print_wrapped(printer, &format!("  and {} more: `--output wide`", total - limit))
+    } else {
+        Ok(())
+    }
+}
+
+fn print_wrapped(printer: Printer, text: &str) -> Result<(), Error> {
+    printer.paragraph(&text.replace(char::is_control, " "), 6)
 }

@@ -45,7 +45,48 @@ fn set_state(settings: &Settings, name: &str, state: Option<&str>) -> Result<(),
 
 /// Runs `machine stop`.
 pub(crate) fn stop(settings: &Settings, args: &MachineStopArgs) -> Outcome {
-    let (printer, timeout) = (settings.printer, args.machines.timeout.0);
+    let timeout = args.machines.timeout.0;
+    let (hosts, unreachable) = log_in(settings, args)?;
+
+    let (mut running, mut nodes) = (Vec::new(), Vec::new());
+    for host in &hosts {
+        host.connection.become_root()?;
+        if !host.runs_node()? {
+            continue;
+        }
+        running.push(host);
+        match host.wait_for_node(timeout.min(SHORT_TIMEOUT)) {
+            Ok(node) => nodes.push((host, node)),
+            Err(_) if args.force => {}
+            Err(err) => {
+                let message = format!("cannot drain `{}`; nothing was stopped", host.name());
+                return Err(explain(&err, message, "`--force` stops it without a drain"));
+            }
+        }
+    }
+
+    let groups = group(settings, nodes)?;
+    for group in &groups {
+        if !args.force && group.survey.stop(&group.ids) == Stop::LosesQuorum {
+            return Err(loses_quorum(group));
+        }
+    }
+
+    keep_records(settings, &hosts)?;
+    let mut drained = Vec::new();
+    for group in &groups {
+        if prepare_stop(settings, group, args)? {
+            drained.extend(group.hosts.iter().map(|host| host.name()));
+        }
+    }
+    stop_nodes(&running)?;
+    power_down(settings, args, &hosts, &drained)?;
+    stop_unreachable(settings, &unreachable)
+}
+
+/// Returns the hosts that answer and, with `--force`, the machines that do not. Skips stopped ones.
+fn log_in(settings: &Settings, args: &MachineStopArgs) -> Result<(Vec<Host>, Vec<Machine>), Error> {
+    let printer = settings.printer;
     let (mut hosts, mut unreachable) = (Vec::new(), Vec::new());
     for machine in resolve_all(settings, &args.machines.names)? {
         let name = &machine.name;
@@ -70,37 +111,18 @@ pub(crate) fn stop(settings: &Settings, args: &MachineStopArgs) -> Outcome {
             }
         }
     }
-    let (mut running, mut nodes) = (Vec::new(), Vec::new());
-    for host in &hosts {
-        host.connection.become_root()?;
-        if !host.runs_node()? {
-            continue;
-        }
-        running.push(host);
-        match host.wait_for_node(timeout.min(SHORT_TIMEOUT)) {
-            Ok(node) => nodes.push((host, node)),
-            Err(_) if args.force => {}
-            Err(err) => {
-                let message = format!("cannot drain `{}`; nothing was stopped", host.name());
-                return Err(explain(&err, message, "`--force` stops it without a drain"));
-            }
-        }
-    }
-    let groups = group(settings, nodes)?;
-    for group in &groups {
-        if !args.force && group.survey.stop(&group.ids) == Stop::LosesQuorum {
-            return Err(loses_quorum(group));
-        }
-    }
-    keep_records(settings, &hosts)?;
-    let mut drained = Vec::new();
-    for group in &groups {
-        if prepare_stop(settings, group, args)? {
-            drained.extend(group.hosts.iter().map(|host| host.name()));
-        }
-    }
-    stop_nodes(&running)?;
-    for host in &hosts {
+    Ok((hosts, unreachable))
+}
+
+/// Powers off virtual machines, and with `--power-off` the others too. Reports each host as stopped.
+fn power_down(
+    settings: &Settings,
+    args: &MachineStopArgs,
+    hosts: &[Host],
+    drained: &[&str],
+) -> Result<(), Error> {
+    let (printer, timeout) = (settings.printer, args.machines.timeout.0);
+    for host in hosts {
         let is_virtual = qemu::is_virtual(host.machine());
         let is_cut = args.power_off && !is_virtual;
         set_state(settings, host.name(), is_cut.then_some(POWERED_OFF))?;
@@ -119,6 +141,7 @@ pub(crate) fn stop(settings: &Settings, args: &MachineStopArgs) -> Outcome {
                 .line(format_args!("{} is stopped; any containers keep running", host.name()))?;
         }
     }
+
     for machine in hosts.iter().map(Host::machine) {
         if qemu::is_virtual(machine) {
             qemu::wait_until_off(settings, machine, timeout, args.force)?;
@@ -127,8 +150,14 @@ pub(crate) fn stop(settings: &Settings, args: &MachineStopArgs) -> Outcome {
             printer.line(format_args!("{} is stopped", machine.name))?;
         }
     }
+    Ok(())
+}
+
+/// Cuts the power of virtual machines. Any other machine cannot be stopped, which is an error.
+fn stop_unreachable(settings: &Settings, unreachable: &[Machine]) -> Outcome {
+    let printer = settings.printer;
     let mut outcome = Ok(DONE);
-    for machine in &unreachable {
+    for machine in unreachable {
         if qemu::is_virtual(machine) {
             qemu::cut_power(settings, machine)?;
             printer.line(format_args!("{} is stopped; its power was cut", machine.name))?;

@@ -57,6 +57,7 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
     if !args.yes && !args.force {
         prompt::confirm(printer, &question(&machines, args.volumes))?;
     }
+
     let hosts = log_in(settings, &mut machines, args)?;
     let mut found = Vec::new();
     for host in &hosts {
@@ -67,6 +68,7 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
         }
         found.push((host, installation));
     }
+
     let mut nodes = Vec::new();
     for (host, _) in found.iter().filter(|it| it.1 == Installation::Service) {
         match host.wait_for_node(timeout.min(SHORT_TIMEOUT * 3)) {
@@ -75,6 +77,7 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
             Err(err) => return Err(unchecked(&err, host.machine())),
         }
     }
+
     let running: Vec<&str> = nodes.iter().map(|it| it.0.name()).collect();
     let mut departures: Vec<_> = group(settings, nodes)?.into_iter().map(Departure::new).collect();
     for machine in machines.iter().filter(|it| !running.contains(&it.name.as_str())) {
@@ -87,30 +90,17 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
             ));
         }
     }
+
     for departure in departures.iter().filter(|_| args.move_volumes) {
         departure.move_volumes(settings, args)?;
     }
     for host in hosts.iter().filter(|host| qemu::is_virtual(host.machine()) && !args.volumes) {
-        let mut volumes = host.as_root("list the volumes", VOLUMES)?;
-        for departure in &departures {
-            if args.move_volumes {
-                let moved = departure.old_copies(host)?;
-                let kept = volumes.lines().filter(|it| {
-                    !moved.iter().any(|old| old == it) && !it.ends_with(".smr.copier")
-                });
-                volumes = kept.flat_map(|it| [it, "\n"]).collect();
-            }
-            volumes += &departure.host_directories(host)?;
-        }
-        if !volumes.trim().is_empty() {
-            let message = format!("the disk of `{}` has volumes; nothing was removed", host.name());
-            let hint = "copy the data with `smrctl machine scp`, then use `--volumes` to delete it";
-            return Err(with_output(message, &volumes, hint));
-        }
+        require_no_volumes(host, &departures, args)?;
     }
     for departure in &departures {
         departure.check(args)?;
     }
+
     // Ask even with `--force` before deleting a cluster that has a context. Users often run
     // `rm --force $(smrctl machine ls -q)` to clean up disposable machines, but that list also
     // includes the machines of the current context's cluster.
@@ -118,10 +108,12 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
     if args.force && !args.yes && ending.any(|host| host.machine().context.is_some()) {
         prompt::confirm(printer, &question(&machines, args.volumes))?;
     }
+
     keep_records(settings, &hosts)?;
     for departure in &departures {
         departure.run(settings, args)?;
     }
+
     // Delete the records last, so that the names still resolve if the command is interrupted and
     // run again.
     for (host, installation) in found {
@@ -132,7 +124,40 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
     for departure in &departures {
         departure.remove_contexts(settings, &hosts)?;
     }
-    for machine in &machines {
+    delete_records(settings, &machines, &hosts)?;
+    Ok(DONE)
+}
+
+/// Fails if deleting the disk of a virtual machine would lose data.
+fn require_no_volumes(
+    host: &Host,
+    departures: &[Departure<'_>],
+    args: &MachineRmArgs,
+) -> Result<(), Error> {
+    let mut volumes = host.as_root("list the volumes", VOLUMES)?;
+    for departure in departures {
+        if args.move_volumes {
+            let moved = departure.old_copies(host)?;
+            let kept = volumes
+                .lines()
+                .filter(|it| !moved.iter().any(|old| old == it) && !it.ends_with(".smr.copier"));
+            volumes = kept.flat_map(|it| [it, "\n"]).collect();
+        }
+        volumes += &departure.host_directories(host)?;
+    }
+
+    if !volumes.trim().is_empty() {
+        let message = format!("the disk of `{}` has volumes; nothing was removed", host.name());
+        let hint = "copy the data with `smrctl machine scp`, then use `--volumes` to delete it";
+        return Err(with_output(message, &volumes, hint));
+    }
+    Ok(())
+}
+
+/// Also cuts the power of virtual machines, and closes the connections to the engines.
+fn delete_records(settings: &Settings, machines: &[Machine], hosts: &[Host]) -> Result<(), Error> {
+    let printer = settings.printer;
+    for machine in machines {
         let name = &machine.name;
         if qemu::is_virtual(machine) {
             qemu::cut_power(settings, machine)?;
@@ -145,7 +170,7 @@ pub(crate) fn run(settings: &Settings, args: &MachineRmArgs) -> Outcome {
         Machines::open(settings).remove(name)?;
         printer.line(format_args!("{name} is removed"))?;
     }
-    Ok(DONE)
+    Ok(())
 }
 
 fn question(machines: &[Machine], deletes_volumes: bool) -> String {

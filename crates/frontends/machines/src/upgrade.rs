@@ -80,6 +80,7 @@ fn maintain(
     if qemu::check_running(settings, machine).is_err() {
         return if task.is_some() { Err(qemu::stopped(name)) } else { start() };
     }
+
     let host = Host::open(settings, machine, &args.machines)?;
     host.connection.become_root()?;
     if !host.runs_node()? {
@@ -89,6 +90,7 @@ fn maintain(
         drop(reboot(settings, host, &args.machines)?);
         return start();
     }
+
     let (api, status) = host.wait_for_node(timeout.min(SHORT_TIMEOUT))?;
     let api = managing_api(settings, name, api, &status);
     // An interrupted run may have installed everything and still left the node drained.
@@ -97,6 +99,7 @@ fn maintain(
     if !is_unfinished && task.is_some_and(|task| is_up_to_date(&host, task, timeout)) {
         return settings.printer.line(format_args!("{name} is up to date"));
     }
+
     let credentials = host.credentials()?;
     let survey = api.survey()?;
     let id = status.node;
@@ -111,6 +114,7 @@ fn maintain(
             hint,
         });
     }
+
     let changed = || {
         if survey.has_quorum {
             drain(settings, &api, &survey, &[id], timeout)?;

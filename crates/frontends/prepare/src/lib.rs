@@ -67,12 +67,14 @@ pub fn run(plan: &Plan, installer: &dyn Installer, output: &mut dyn FnMut(Line))
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new(Code::NotRoot, "preparing a host requires root", "use `sudo`"));
     }
+
     // The caller may have set a strict umask to protect the plan file. Installed files must not
     // inherit it.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     let system = system::observe();
     checks::system(&system)?;
     let _lock = lock(report)?;
+
     let mut facts = Facts { system: system.name.clone(), ..Facts::default() };
     if matches!(plan.task, Task::Prepare | Task::Start) {
         // cloud-init may still set the host name, grow the disk or install Docker.
@@ -80,6 +82,7 @@ pub fn run(plan: &Plan, installer: &dyn Installer, output: &mut dyn FnMut(Line))
     }
     let node = Node::observe()?;
     node_config::check_identity(plan, node.record.as_ref())?;
+
     match plan.task {
         Task::Prepare | Task::Start => {
             // Invalid names and labels are refused before anything is installed.
@@ -91,6 +94,7 @@ pub fn run(plan: &Plan, installer: &dyn Installer, output: &mut dyn FnMut(Line))
             check_clock(clock, report)?;
             node.check_token(plan)?;
             facts.needs_reboot = system::check_memory_limits(plan.fix, report)?;
+
             // Install smr before checking Docker, because the hint for an outdated Docker tells the
             // user to run `smrmgr`.
             node.install_program(installer, report)?;
@@ -113,6 +117,7 @@ pub fn run(plan: &Plan, installer: &dyn Installer, output: &mut dyn FnMut(Line))
             facts.needs_reboot = is_system && system::needs_reboot();
         }
     }
+
     let node = Node::observe()?;
     let firewall_commands = firewall::commands(&planned_config(plan, &node), &node);
     report.finish(Facts {

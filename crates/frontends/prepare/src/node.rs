@@ -264,13 +264,9 @@ impl Node {
         listen::stop()?;
         let is_started = is_started();
         if !is_started {
-            for address in config.api.listen.iter().chain(&config.cluster.listen) {
-                listen::bind_tcp(*address)?;
-                if address.ip().is_unspecified() {
-                    listen::bind_tcp(SocketAddr::from(([0; 4], address.port())))?;
-                }
-            }
+            check_ports_are_free(&config)?;
         }
+
         let restart = run_file(RESTART_FILE);
         if text.is_some() || token.is_some() {
             request_restart()?;
@@ -284,19 +280,11 @@ impl Node {
             smr_pki::write_private(TOKEN_FILE.as_ref(), token.as_bytes())
                 .map_err(|err| failed(err.into()))?;
         }
+
         // Enable the service only after writing the configuration. If it started without one, it
         // would create a new cluster.
-        match command::unit_property(UNIT, "UnitFileState").as_str() {
-            "enabled" => {}
-            "" => {
-                report.change(&format!("installing {UNIT}"));
-                installer.install_service().map_err(failed)?;
-            }
-            _ => {
-                report.change(&format!("enabling {UNIT}"));
-                command::run(&["systemctl", "enable", UNIT])?;
-            }
-        }
+        enable_service(installer, report)?;
+
         if restart.exists() || !is_started {
             report.change(match (token, is_started) {
                 (Some(_), _) => "joining the cluster",
@@ -315,6 +303,31 @@ impl Node {
         }
         wait_until_ready(report)
     }
+}
+
+fn check_ports_are_free(config: &Config) -> Result {
+    for address in config.api.listen.iter().chain(&config.cluster.listen) {
+        listen::bind_tcp(*address)?;
+        if address.ip().is_unspecified() {
+            listen::bind_tcp(SocketAddr::from(([0; 4], address.port())))?;
+        }
+    }
+    Ok(())
+}
+
+fn enable_service(installer: &dyn Installer, report: &mut Report) -> Result {
+    match command::unit_property(UNIT, "UnitFileState").as_str() {
+        "enabled" => {}
+        "" => {
+            report.change(&format!("installing {UNIT}"));
+            installer.install_service().map_err(failed)?;
+        }
+        _ => {
+            report.change(&format!("enabling {UNIT}"));
+            command::run(&["systemctl", "enable", UNIT])?;
+        }
+    }
+    Ok(())
 }
 
 fn wait_until_ready(report: &mut Report) -> Result {

@@ -72,6 +72,7 @@ pub(crate) fn amend(
     let mut set = |key: &str, value: String| {
         overrides.push(Override { key: key.to_owned(), value, origin: "prepare".to_owned() });
     };
+
     if node.record.is_none() {
         // A node without a configured name would join as `node-ID`.
         if !plan.name.is_empty() || !old.node.is_named {
@@ -91,6 +92,7 @@ pub(crate) fn amend(
             set("cluster.join", plan.join.join(","));
         }
     }
+
     let mut labels = old.node.labels.clone();
     labels.extend(plan.labels.clone());
     if labels != old.node.labels {
@@ -99,6 +101,7 @@ pub(crate) fn amend(
         let pairs = labels.iter().map(|(key, value)| format!("{} = {}", quote(key), quote(value)));
         set("node.labels", format!("{{ {} }}", pairs.collect::<Vec<_>>().join(", ")));
     }
+
     // Other nodes use the first address that is not loopback.
     let previous = old.node.ips.iter().copied().find(|ip| !ip.is_loopback());
     let fallback = addresses.first().copied().filter(|_| old.node.domains.is_empty());
@@ -113,6 +116,7 @@ pub(crate) fn amend(
     if address != previous || ips.iter().any(|ip| !old.node.ips.contains(ip)) {
         set("node.ips", ips.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(","));
     }
+
     for (key, listen, default) in [
         ("api.listen", &old.api.listen, &defaults.api.listen),
         ("cluster.listen", &old.cluster.listen, &defaults.cluster.listen),
@@ -128,30 +132,41 @@ pub(crate) fn amend(
             set(key, listen.iter().map(|it| moved(it).to_string()).collect::<Vec<_>>().join(","));
         }
     }
+
     // `cluster.address` and `overlay.public_address` are derived from `node.ips` by default. Update
     // them if the file sets them explicitly to the previous address.
     if let Some(new) = address.filter(|_| previous.is_some() && address != previous) {
         let config = apply(old, &overrides)?;
-        let advertised = config.cluster.address.parse::<SocketAddr>().ok();
-        let advertised = advertised.filter(|it| Some(it.ip()) == previous);
-        let stale = [
-            ("cluster.address", advertised.map(|it| SocketAddr::new(new, it.port()).to_string())),
-            (
-                "overlay.public_address",
-                (config.overlay.public_address == previous).then(|| new.to_string()),
-            ),
-        ];
-        for (key, value) in stale {
-            let origin = "prepare".to_owned();
-            overrides.extend(value.map(|value| Override { key: key.to_owned(), value, origin }));
-        }
+        move_advertised_addresses(&config, previous, new, &mut overrides);
     }
+
     let config = apply(old, &overrides)?;
     if overrides.is_empty() {
         return Ok((config, None));
     }
     let text = amended_text(node, &config, &overrides)?;
     Ok((config, Some(text).filter(|text| node.text.as_ref() != Some(text))))
+}
+
+fn move_advertised_addresses(
+    config: &Config,
+    previous: Option<IpAddr>,
+    new: IpAddr,
+    overrides: &mut Vec<Override>,
+) {
+    let advertised = config.cluster.address.parse::<SocketAddr>().ok();
+    let advertised = advertised.filter(|it| Some(it.ip()) == previous);
+    let stale = [
+        ("cluster.address", advertised.map(|it| SocketAddr::new(new, it.port()).to_string())),
+        (
+            "overlay.public_address",
+            (config.overlay.public_address == previous).then(|| new.to_string()),
+        ),
+    ];
+    for (key, value) in stale {
+        let origin = "prepare".to_owned();
+        overrides.extend(value.map(|value| Override { key: key.to_owned(), value, origin }));
+    }
 }
 
 /// Returns the text of `smr.toml` with `node.open_firewall` set.

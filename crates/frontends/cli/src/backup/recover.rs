@@ -164,6 +164,7 @@ fn verdict(stored: &StoredNodeState, responses: &[MemberQuery]) -> Verdict {
         .iter()
         .filter(|it| it.applied() > stored.last_log_index)
         .max_by_key(|it| it.applied());
+
     let mut lines = vec![format!(
         "{} voters, quorum {majority}; {} besides this node.",
         stored.voters.len(),
@@ -182,6 +183,7 @@ fn verdict(stored: &StoredNodeState, responses: &[MemberQuery]) -> Verdict {
         ),
         None => "Best known candidate: this node.".to_owned(),
     });
+
     if !unreachable.is_empty() {
         lines.push(format!(
             "May be lost: writes after entry {} that were committed without this node, if {} had them. If any of \
@@ -196,6 +198,7 @@ fn verdict(stored: &StoredNodeState, responses: &[MemberQuery]) -> Verdict {
             unreachable.join(", ")
         ));
     }
+
     let uncommitted = stored.last_log_index.saturating_sub(stored.committed_index);
     if uncommitted > 0 {
         lines.push(format!(
@@ -207,6 +210,7 @@ fn verdict(stored: &StoredNodeState, responses: &[MemberQuery]) -> Verdict {
             stored.committed_index
         ));
     }
+
     let refusal = if let Some(why) = quorum_evidence(stored, responses) {
         Some(format!(
             "{why}; start this node with `smr start`, or remove it with `smrctl node rm {}`",

@@ -44,6 +44,7 @@ async fn select(
         }
         return Ok(None);
     };
+
     let mut keys = replica::select(settings, &all, resource)?;
     let is_project = keys.is_empty();
     if is_project {
@@ -52,6 +53,7 @@ async fn select(
         return Ok(None);
     }
     all.retain(|it| keys.contains(&it.key));
+
     if !is_project && all.iter().all(|it| it.state == ReplicaState::Scheduled) {
         let name = format!("{}/{}", keys[0].group, keys[0].name);
         return Err(smr_wire::ApiError::new(
@@ -61,6 +63,7 @@ async fn select(
         .hint(format!("run `smrctl job logs {name}`"))
         .into());
     }
+
     let path = |it: &ReplicaKey| match resource.field.as_ref().or(resource.name.as_ref()) {
         _ if is_project && it.group != GROUP => it.group.clone(),
         Some(name)
@@ -79,21 +82,18 @@ async fn select(
     {
         of.insert(format!("{}/{}", key.group, key.name));
     }
+
     let notes = all.iter().filter_map(why_silent).collect();
-    let names = all
-        .into_iter()
-        .map(|it| {
-            (
-                it.key.clone(),
-                if it.key.group == GROUP && !it.docker_name.is_empty() {
-                    it.docker_name
-                } else {
-                    it.key.generated_name()
-                },
-            )
-        })
-        .collect();
+    let names = all.iter().map(|it| (it.key.clone(), shown_name(it))).collect();
     Ok((!of.is_empty()).then_some(Selection { of, names, is_project, notes }))
+}
+
+fn shown_name(replica: &ReplicaStatus) -> String {
+    if replica.key.group == GROUP && !replica.docker_name.is_empty() {
+        replica.docker_name.clone()
+    } else {
+        replica.key.generated_name()
+    }
 }
 
 fn why_silent(status: &ReplicaStatus) -> Option<String> {
@@ -147,6 +147,7 @@ pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option
         .lines(&query)
         .await
         .map_err(|err| err.with_flag_names(&[("find", "--grep", None)]))?;
+
     let width = names.values().map(String::len).max().unwrap_or_default();
     let format = |line: &LogLine| {
         let text = line.shown(args.timestamps);
@@ -163,6 +164,7 @@ pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option
         ]
         .concat()
     };
+
     let (printer, mut batches, mut code, mut is_empty) =
         (settings.printer, lines.ready_chunks(256), DONE, true);
     while let Some(batch) = batches.next().await {
@@ -189,6 +191,7 @@ pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option
         }
         printer.bytes(&out)?;
     }
+
     for note in &notes {
         printer.note(format_args!("note: {note}"));
     }

@@ -274,16 +274,7 @@ impl View<'_> {
             } else {
                 subject(object)
             };
-            let word = kind.trim_start_matches("node_").replace('_', " ");
-            let text = if kind == "node_started" {
-                "smr started, perhaps after a reboot".to_owned()
-            } else if message.is_empty() {
-                word
-            } else if message.contains(&word) || kind == "dead" {
-                message.clone()
-            } else {
-                format!("{word}: {message}")
-            };
+            let text = incident_text(event);
             // The time of each change matters. The messages of runs differ in their numbers.
             let key = (
                 subject.clone(),
@@ -301,6 +292,14 @@ impl View<'_> {
             });
             (known.text, known.last, known.count) = (text, *time, known.count + 1);
         }
+
+        let mut all: Vec<_> = all.into_values().chain(self.server_errors()).collect();
+        all.sort_by_key(|it| it.first);
+        all
+    }
+
+    /// Returns one incident for each service that answered requests with a 5xx status.
+    fn server_errors(&self) -> Vec<Incident> {
         let errors = self.facts.errors.series.iter().filter_map(|(name, periods)| {
             let (group, name) =
                 name.split_once('/').filter(|(group, name)| self.includes(group, name))?;
@@ -314,6 +313,7 @@ impl View<'_> {
                 local_time(first),
                 local_time(last.min(self.facts.now))
             );
+
             // Listed at the end of their first period, errors follow the release that caused them.
             let first =
                 first.checked_add(jiff::SignedDuration::from_mins(5)).ok()?.min(self.facts.now);
@@ -326,9 +326,7 @@ impl View<'_> {
                 is_trouble: true,
             })
         });
-        let mut all: Vec<_> = all.into_values().chain(errors).collect();
-        all.sort_by_key(|it| it.first);
-        all
+        errors.collect()
     }
 
     fn items(&self) -> Vec<Item> {
@@ -380,5 +378,18 @@ impl View<'_> {
         let mut items: Vec<_> = items.into_values().collect();
         items.sort_by_key(|it| it.ready >= it.wanted);
         items
+    }
+}
+
+fn incident_text(Event { kind, message, .. }: &Event) -> String {
+    let word = kind.trim_start_matches("node_").replace('_', " ");
+    if kind == "node_started" {
+        "smr started, perhaps after a reboot".to_owned()
+    } else if message.is_empty() {
+        word
+    } else if message.contains(&word) || kind == "dead" {
+        message.clone()
+    } else {
+        format!("{word}: {message}")
     }
 }

@@ -94,6 +94,7 @@ impl Baseline {
                 why.unwrap_or_else(|| "the node is running the previous binary".to_owned()),
             );
         }
+
         let mut missing = Vec::new();
         if now.program.sha256 != sha256 {
             missing.push("the node has not restarted yet".to_owned());
@@ -113,6 +114,7 @@ impl Baseline {
                 }
             }
         }
+
         if now.cluster.leader.is_none() {
             missing.push("the cluster has no leader".to_owned());
         }
@@ -127,6 +129,7 @@ impl Baseline {
                 missing.push(format!("voter `{voter}` is down"));
             }
         }
+
         let mut kept = 0;
         for old in &self.replicas {
             let mut found = now.replicas.iter().filter(|new| new.key == old.key);
@@ -143,6 +146,7 @@ impl Baseline {
                 _ => {}
             }
         }
+
         match missing.is_empty() {
             true => Verdict::Healthy { kept },
             false => Verdict::Waiting(missing),

@@ -201,6 +201,7 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
         replica.group, replica.name
     );
     let snapshot = chosen.map_err(|why| refusal(Code::NotFound, why, hint))?;
+
     if args.snapshot.is_none()
         && found
             .iter()
@@ -214,22 +215,14 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
     if args.into.is_none() {
         note_other_image(settings, &client, name, snapshot).await;
     }
+
     (request.action, request.snapshot, request.dry_run) =
         (DataAction::Restore, snapshot.id.clone(), true);
     (request.node, request.into) =
         (args.node.clone().unwrap_or_default(), args.into.clone().unwrap_or_default());
     request.no_save = args.no_save;
-    request.mode = match (args.fresh, args.online) {
-        (_, true) if snapshot.mode != BackupMode::Dump => {
-            return Err(Error::usage(
-                format!("snapshot {} is not a dump", snapshot.id),
-                "leave out `--online`",
-            ));
-        }
-        (_, true) => RestoreMode::Online,
-        (true, _) => RestoreMode::Fresh,
-        _ => RestoreMode::Present,
-    };
+    request.mode = restore_mode(args, snapshot)?;
+
     let node = client.start_operation(&request).await?.run.progress.node;
     if args.node.is_some() && args.into.is_none() {
         printer.note("note: files that the backup excludes are not copied from another node");
@@ -243,6 +236,7 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
             format!("{how} {name} on {node}, with snapshot {id} from {time:.0} ({ago} ago){loss}?");
         confirm(settings, &question)?;
     }
+
     let started = client.start_operation(&DataRequest { dry_run: false, ..request }).await?;
     printer.line(format_args!("{}", started.id))?;
     if args.wait {
@@ -259,6 +253,18 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
         }
     }
     Ok(DONE)
+}
+
+fn restore_mode(args: &VolumeRestoreArgs, snapshot: &Snapshot) -> Result<RestoreMode, Error> {
+    match (args.fresh, args.online) {
+        (_, true) if snapshot.mode != BackupMode::Dump => Err(Error::usage(
+            format!("snapshot {} is not a dump", snapshot.id),
+            "leave out `--online`",
+        )),
+        (_, true) => Ok(RestoreMode::Online),
+        (true, _) => Ok(RestoreMode::Fresh),
+        _ => Ok(RestoreMode::Present),
+    }
 }
 
 /// A database may not open the files of another major version. A dump is meant for that.

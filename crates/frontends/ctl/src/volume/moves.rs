@@ -10,7 +10,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Availability, JobRunState};
+use smr_model::{Availability, JobRunState, NodeStatus};
 use smr_wire::{
     Code, CopyAction, CopyRequest, CopyView, DataAction, DataRequest, NodePatch, VolumeList,
     VolumePlace,
@@ -174,14 +174,16 @@ pub async fn move_volumes(
         .into_iter()
         .filter(|it| !it.run.progress.state.is_active());
     let earlier: BTreeSet<String> = earlier.map(|it| it.id).collect();
+
     let change = NodePatch {
         availability: Some(Availability::Drain),
         move_volumes: true,
         ..NodePatch::default()
     };
     let status = client.patch_node(node, &change).await?.status;
+
     let (mut shown, mut failures) = (BTreeMap::new(), 0);
-    let VolumeList { items, copies, .. } = loop {
+    let volumes = loop {
         if !wait {
             return Ok(());
         }
@@ -196,6 +198,7 @@ pub async fn move_volumes(
             }
         };
         failures = 0;
+
         let is_own = |it: &smr_wire::OperationView| {
             matches!(it.run.decode_task(&it.key.job), smr_model::Task::Move { .. })
                 && it.run.task.as_ref().is_some_and(|it| it.node == status.id)
@@ -213,11 +216,20 @@ pub async fn move_volumes(
                 settings.printer.note(format_args!("{}: {text}", it.id));
             }
         }
+
         if !volumes.emptying.contains(&status.id) {
             break volumes;
         }
         tokio::time::sleep(POLL_INTERVAL * 2).await;
     };
+    require_no_data(&status, &volumes)
+}
+
+/// Fails if a drained node still has volumes or standbys.
+fn require_no_data(
+    status: &NodeStatus,
+    VolumeList { items, copies, .. }: &VolumeList,
+) -> Result<(), Error> {
     let data = items
         .iter()
         .filter(|it| it.node_id == status.id)
@@ -229,6 +241,7 @@ pub async fn move_volumes(
     if left.is_empty() {
         return Ok(());
     }
+
     let hint = "`smrctl operation ls` has the reasons; data that no replica uses any more stays, until `smrctl volume forget`";
     Err(refusal(
         Code::Conflict,

@@ -72,6 +72,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
     let version: u64 = version
         .parse()
         .map_err(|_| Failure::invalid(format!("invalid service version '{version}'")))?;
+
     let claim = PortClaim::begin(&call).await?;
     let found = call.api.find_swarm_object(Kind::Containers, "service", &call.name).await?;
     let (stored, control) = (&*found.object, call.control());
@@ -79,6 +80,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
     if generations.version(stored).0 != version {
         return Err(Failure::out_of_sequence());
     }
+
     let version = stored.revision;
     let running = &generations.restored.as_ref().unwrap_or(stored).definition;
     let (mut lookups, mut warnings) = (Lookups::all(&call, &found.id).await?, Vec::new());
@@ -114,6 +116,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
                     format!("rpc error: code = Unimplemented desc = {refusal}"),
                 ));
             }
+
             lookups.add_image(&call, &spec).await?;
             let credentials = call.service_credentials(&mut warnings);
             let (definition, more) =
@@ -129,6 +132,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
         }
         other => return Err(Failure::invalid(format!("unrecognized rollback option {other}"))),
     };
+
     let (key, rollout) = (stored.key(), generations.rollout.as_ref());
     // Until a rollback is stored, the leader would treat a definition that is equivalent to the
     // rolled-back one as the same failed update. Mark it as a retry so that it is rolled out again.
@@ -142,12 +146,14 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
         let note = format!("{}:{}", stored.generation + 1, restored.generation);
         definition.meta.annotations.insert(REPLACES.to_owned(), note);
     }
+
     let is_unchanged = definition == stored.definition && !stored.inputs.has_deferred_changes();
     match claim.store(&call, definition, version).await? {
         Ok(()) => {}
         Err(Error::Contended { .. }) => return Err(Failure::out_of_sequence()),
         Err(error) => return Err(error.into()),
     }
+
     if is_unchanged {
         let row = UNCHANGED_UPDATES.key((&key.group, &key.name));
         control.write(vec![row.put(&(version, Timestamp::now()))]).await?;

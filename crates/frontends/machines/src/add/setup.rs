@@ -11,6 +11,7 @@ use smr_cli_runtime::{
     prepare::{Facts, Plan, Task},
     settings::Settings,
 };
+use smr_ctl::upgrade::Program;
 use smr_model::NodeRole;
 use smr_pki::Context;
 use smr_wire::NodeView;
@@ -155,16 +156,8 @@ impl<'a> Setup<'a> {
         let cluster = self.target.cluster();
         let program = self.programs.read(&self.source, &host.arch, cluster)?;
         let program = program.ok_or_else(|| program::no_program(&host.arch))?;
-        let path = program::send(connection, host, &program)?.or_else(|does_not_run| {
-            // A binary from Nix or `cargo install` needs the libraries of the machine that built it.
-            let is_own = self.source == program::Source::own();
-            let of_node =
-                is_own.then(|| self.programs.source(&host.arch, None, false, cluster).ok());
-            let of_node = of_node
-                .flatten()
-                .and_then(|it| self.programs.read(&it, &host.arch, cluster).ok()?);
-            program::send(connection, host, &of_node.ok_or(does_not_run)?)?
-        })?;
+        let path = self.send_program(&program)?;
+
         let mut prepare = Prepare::new(connection, &path);
         let mut plan = self.plan();
         let leader = cluster.and_then(Cluster::leader_address);
@@ -215,19 +208,7 @@ impl<'a> Setup<'a> {
         match self.target {
             Target::Cluster(_) | Target::PlannedCluster(_) => {}
             Target::NewCluster => {
-                let context = self.reachable_context(&facts, &ssh_addresses)?;
-                let context =
-                    context.renamed(self.settings.context.as_ref().unwrap_or(&machine.name))?;
-                self.settings.contexts.save(&context)?;
-                if self.settings.contexts.current_name()?.is_some_and(|it| it != context.name()) {
-                    connection.note(&format!(
-                        "saved the context; use it with `--context {}`",
-                        context.name()
-                    ));
-                } else {
-                    self.settings.contexts.switch(context.name())?;
-                    connection.note(&format!("the active context is now `{}`", context.name()));
-                }
+                let context = self.save_context(&machine, &facts, &ssh_addresses)?;
                 machine.context = Some(context.name().to_owned());
                 machines.save(&machine)?;
                 Cluster::new(self.settings, context)?.finish(
@@ -251,9 +232,47 @@ impl<'a> Setup<'a> {
                 }
             }
         }
+
         program::remove_copies(connection, host, &program);
         self.report(&machine, &facts, has_changed)?;
         Ok(machine)
+    }
+
+    /// Sends the binary to the host, and returns its path there.
+    fn send_program(&self, program: &Program) -> Result<String, Error> {
+        let Self { connection, host, .. } = self;
+        let cluster = self.target.cluster();
+        program::send(connection, host, program)?.or_else(|does_not_run| {
+            // A binary from Nix or `cargo install` needs the libraries of the machine that built it.
+            let is_own = self.source == program::Source::own();
+            let of_node =
+                is_own.then(|| self.programs.source(&host.arch, None, false, cluster).ok());
+            let of_node = of_node
+                .flatten()
+                .and_then(|it| self.programs.read(&it, &host.arch, cluster).ok()?);
+            program::send(connection, host, &of_node.ok_or(does_not_run)?)?
+        })
+    }
+
+    /// Saves the context of a new cluster, and activates it unless another one is active.
+    fn save_context(
+        &self,
+        machine: &Machine,
+        facts: &Facts,
+        ssh_addresses: &[IpAddr],
+    ) -> Result<Context, Error> {
+        let context = self.reachable_context(facts, ssh_addresses)?;
+        let context = context.renamed(self.settings.context.as_ref().unwrap_or(&machine.name))?;
+        self.settings.contexts.save(&context)?;
+
+        if self.settings.contexts.current_name()?.is_some_and(|it| it != context.name()) {
+            self.connection
+                .note(&format!("saved the context; use it with `--context {}`", context.name()));
+        } else {
+            self.settings.contexts.switch(context.name())?;
+            self.connection.note(&format!("the active context is now `{}`", context.name()));
+        }
+        Ok(context)
     }
 
     fn plan(&self) -> Plan {
