@@ -134,6 +134,7 @@ pub(crate) fn connect_peers(
     peers.set_members(identity.record.members.clone());
     let membership = MembershipCache::new(peers.clone(), identity, current_run(identity));
     membership.refresh(control)?;
+
     let engine = Arc::new(OnceLock::new());
     let dns_revisions = Arc::new(OnceLock::new());
     let (images, copies) = (Arc::new(OnceLock::new()), Arc::new(OnceLock::new()));
@@ -147,6 +148,7 @@ pub(crate) fn connect_peers(
             )
         }
     });
+
     let (dispatcher, feeds) =
         Dispatcher::new(control.clone(), peers.clone(), Arc::clone(&relay_target));
     dispatcher.hold_feeds(identity.record.alone);
@@ -166,6 +168,7 @@ pub(crate) fn connect_peers(
         copies: Arc::clone(&copies),
         dns_revisions: Arc::clone(&dns_revisions),
     };
+
     let listener = if config.cluster.listen.is_empty() {
         None
     } else {
@@ -182,6 +185,7 @@ pub(crate) fn connect_peers(
         Some(listener)
     };
     transport.set(peers.clone());
+
     let address = address(config, listener.as_ref());
     let claims = RemovalClaims {
         control: control.clone(),
@@ -202,6 +206,7 @@ pub(crate) fn connect_peers(
         dispatcher,
         tasks: JoinSet::new(),
     };
+
     let request =
         RegisterRequest { run: current_run(identity), peer: address, api: api_url(config) };
     if let Some(worker) = worker {
@@ -225,6 +230,7 @@ pub(crate) fn connect_peers(
         });
         return Ok(peer_network);
     }
+
     let (store, transport) = (control.store().clone(), transport.clone());
     let registration = StartupRegistration { request, store, transport, peers, claims };
     peer_network.tasks.spawn(registration.run(control.clone()));

@@ -78,18 +78,8 @@ impl Identity {
         ensure_private_dir(&dir)?;
         let data_key = mirror_key.map_or_else(|| load_data_key(&dir, &record, store), Ok)?;
         let key = NodeKey::load_or_create(&dir.join(NODE_KEY))?;
-        let mut ips = config.node.ips.clone();
-        ips.extend(config.api.listen.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified()));
-        let mut domains = config.node.domains.clone();
-        // The certificate must include the address that other nodes dial.
-        if let Some((host, _)) = config.cluster.address.rsplit_once(':') {
-            match host.trim_matches(['[', ']']).parse() {
-                Ok(ip) => ips.push(ip),
-                Err(_) if host.is_empty() => {}
-                Err(_) => domains.push(host.to_owned()),
-            }
-        }
-        let subject = Subject::member(&record.name, record.id, &domains, &ips)?;
+
+        let subject = member_subject(config, &record)?;
         let bundle = dir.join(NODE_BUNDLE);
         let credentials = match authorities(config, &record, store, &data_key)? {
             Some(set) => {
@@ -114,6 +104,7 @@ impl Identity {
                 )
             })?,
         };
+
         let revoked = RevocationList::new();
         let (callees, callers) = (MemberKeys::default(), MemberKeys::default());
         let tls = TlsMaterial::new(&credentials)?.with_revocation(revoked.clone());
@@ -292,6 +283,22 @@ impl Identity {
         }
         Ok(smr_pki::write_private(&path, pem.as_bytes())?)
     }
+}
+
+/// Returns the names and addresses that the node's certificate must have.
+fn member_subject(config: &Config, record: &NodeRecord) -> anyhow::Result<Subject> {
+    let mut ips = config.node.ips.clone();
+    ips.extend(config.api.listen.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified()));
+    let mut domains = config.node.domains.clone();
+    // The certificate must include the address that other nodes dial.
+    if let Some((host, _)) = config.cluster.address.rsplit_once(':') {
+        match host.trim_matches(['[', ']']).parse() {
+            Ok(ip) => ips.push(ip),
+            Err(_) if host.is_empty() => {}
+            Err(_) => domains.push(host.to_owned()),
+        }
+    }
+    Ok(Subject::member(&record.name, record.id, &domains, &ips)?)
 }
 
 /// Loads a manager's data key, or creates that of a new cluster.

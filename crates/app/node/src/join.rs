@@ -187,6 +187,7 @@ async fn request_join(
                 // A token that is used up still repeats an interrupted join. Otherwise the join fails too, and says why.
                 Err(_) => client.join(request).await,
             };
+
             match joined.map_err(|error| error.with_flag_names(&settings)) {
                 Ok(response) => return Ok(response),
                 Err(error) if is_retryable(&error) => {
@@ -197,34 +198,45 @@ async fn request_join(
                     );
                     unreachable.push(describe_failure(context.api_url(), &error));
                 }
-                Err(error) => {
-                    let api = context.api_url();
-                    let what = match &error {
-                        ClientError::Tls { .. } => format!(
-                            "`{api}` and this node do not trust each other; check that it is the control API of the \
-                             cluster that issued the token or context, or run `smrctl token create` there for a \
-                             new token"
-                        ),
-                        _ => format!("`{api}` refused this node"),
-                    };
-                    return Err(anyhow::Error::new(error).context(what));
-                }
+                Err(error) => return Err(join_refused(context, error)),
             }
         }
+
         if start.elapsed() + RETRY_DELAY > timeout {
-            let hints = endpoints.iter().map(|it| smr_client::missing_route_hint(it.api_url()));
-            let hint = hints.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop());
-            let hint = hint.as_deref().unwrap_or(
-                "check that the addresses are correct, that the nodes are running, and that no firewall blocks them",
-            );
-            bail!(
-                "no cluster member accepted the join request within {} s: {}; {hint}",
-                timeout.as_secs_f32(),
-                unreachable.join("; ")
-            );
+            return Err(join_timed_out(endpoints, timeout, &unreachable));
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
+}
+
+fn join_refused(context: &Context, error: ClientError) -> anyhow::Error {
+    let api = context.api_url();
+    let what = match &error {
+        ClientError::Tls { .. } => format!(
+            "`{api}` and this node do not trust each other; check that it is the control API of the \
+             cluster that issued the token or context, or run `smrctl token create` there for a \
+             new token"
+        ),
+        _ => format!("`{api}` refused this node"),
+    };
+    anyhow::Error::new(error).context(what)
+}
+
+fn join_timed_out(
+    endpoints: &[Context],
+    timeout: Duration,
+    unreachable: &[String],
+) -> anyhow::Error {
+    let hints = endpoints.iter().map(|it| smr_client::missing_route_hint(it.api_url()));
+    let hint = hints.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop());
+    let hint = hint.as_deref().unwrap_or(
+        "check that the addresses are correct, that the nodes are running, and that no firewall blocks them",
+    );
+    anyhow::anyhow!(
+        "no cluster member accepted the join request within {} s: {}; {hint}",
+        timeout.as_secs_f32(),
+        unreachable.join("; ")
+    )
 }
 
 /// Fails if this host would be admitted but could not work.

@@ -145,6 +145,7 @@ pub(crate) async fn run(
             }
             engine_info.send_replace(info);
         }
+
         network_changes.mark_unchanged();
         if now == EngineStatus::Ready
             && let Ok(mut networks) = engine.external_networks().await
@@ -153,6 +154,7 @@ pub(crate) async fn run(
             host_bindings = networks.iter().filter_map(host_binding).collect();
             external_networks = networks.into_iter().map(|network| network.name).collect();
         }
+
         let info = engine_info.borrow().clone();
         disk = disk_to_store(disk, *disk_space.borrow_and_update());
         let node = NodeStatus {
@@ -193,6 +195,7 @@ pub(crate) async fn run(
             restricts_workers: true,
             manager_keys: crate::worker::manager_keys(&config).map(str::to_owned).collect(),
         };
+
         let mut stored = control.put_node(&node).await.map(drop);
         if stored.is_ok() && is_known && !start_reported {
             stored = control
@@ -205,6 +208,7 @@ pub(crate) async fn run(
             tracing::warn!(%error, "failed to store the node's status, retrying");
         }
         record_local(&config, &control).await;
+
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(POLL_INTERVAL) => {}

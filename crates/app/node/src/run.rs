@@ -141,6 +141,7 @@ async fn node(
     reject_foreign_data_dir(&config.data.dir)?;
     ensure_private_dir(&config.data.dir)?;
     reject_network_fs(&config.data.dir)?;
+
     let transport = DeferredTransport::on(consensus.clone());
     let (fatal, mut stop_reason) = watch::channel(None);
     let opened = async {
@@ -159,12 +160,14 @@ async fn node(
         opened = with_extended_start_timeout(opened) => opened?,
         () = signals.received() => return Ok(()),
     };
+
     let mut owner = Owner { cluster: record.cluster.clone(), node: record.id.to_string() };
     if record.worker {
         worker::turn_off_manager_parts(&mut config);
     } else {
         worker::delete_mirror(&config)?;
     }
+
     let (restarts, mut restart_requests) = watch::channel(None);
     let role = (worker, &restarts);
     let starting =
@@ -192,6 +195,7 @@ async fn node(
                         Err(anyhow::anyhow!("the store stopped: {fault}"))
                     }
                 };
+
                 if restarts.borrow().is_some() && outcome.is_ok() && !signals.2 {
                     transitions.restart();
                 }
@@ -212,10 +216,12 @@ async fn node(
             Ok(())
         }
     };
+
     store.shutdown().await;
     if let Some(restart) = restarts.send_replace(None) {
         restart.prepare(&config)?;
     }
+
     // A founder learns the cluster id only during its first run.
     if let Ok(Some(record)) = NodeRecord::load(&config.data.dir) {
         owner.cluster = record.cluster;
@@ -304,14 +310,8 @@ async fn serve(
         store,
         role.0.as_ref().map(|it| Arc::clone(&it.key)),
     )?);
-    let options = smr_control::Options { node_id, node_name: identity.record.name.clone() };
-    let control = Control::new(store.clone(), Arc::clone(&identity.data_key), options);
-    if let Some(key) = DigestKey::load(&config.data.dir.join("pki").join(worker::DIGEST_KEY))? {
-        control.set_digest_key(key);
-    }
-    if let Some(worker) = &role.0 {
-        control.set_manager(worker.link.clone());
-    }
+    let control = open_control(config, store, &identity, role.0.as_ref())?;
+
     let mut facts = cluster::member_facts(config, &identity, config.cluster.address.clone());
     if !joined {
         cluster::bootstrap(&identity, &control, &facts).await?;
@@ -321,6 +321,7 @@ async fn serve(
         None => identity.record.cluster.clone(),
     };
     identity.remember_cluster(&cluster)?;
+
     let peer_network =
         cluster::connect_peers(config, &identity, &cluster, &control, transport, role)?;
     facts.peer.clone_from(&peer_network.claims.facts.peer);
@@ -338,6 +339,7 @@ async fn serve(
         .await?;
     }
     cluster::register_early(&control, &facts, &peer_network.claims).await?;
+
     // The id, not the name: a renamed node still owns its containers.
     let owner = Owner { cluster, node: node_id.to_string() };
     let cleanup = FormerMembership {
@@ -347,6 +349,7 @@ async fn serve(
         owner: owner.clone(),
     };
     let is_clear = cleanup.clear_early().await;
+
     let local_undos =
         smr_runtime::LocalUndos::load(&control, &config.data.dir).map_err(anyhow::Error::msg)?;
     let (workloads, listeners) = Workloads::start(config, &control, &peer_network, owner).await?;
@@ -362,6 +365,7 @@ async fn serve(
         &controllers,
         info,
     )?;
+
     let engines = Arc::new(smr_runtime::NodeEngines {
         control: control.clone(),
         engine: Arc::clone(&workloads.engine),
@@ -382,6 +386,7 @@ async fn serve(
         (socket, listeners),
     )
     .await?;
+
     let bound = apis.server.addresses().to_vec();
     let leader = controllers.start(config, &control, &peer_network);
     let stopped = CancellationToken::new();
@@ -430,6 +435,7 @@ async fn serve(
             stopped.clone(),
         )),
     ];
+
     let mut spawn = |task: BoxFuture<'static, ()>| {
         let task = stopped.clone().run_until_cancelled_owned(task);
         tasks.push(tokio::spawn(async move { task.await.unwrap_or_default() }));
@@ -448,6 +454,7 @@ async fn serve(
         spawn(Box::pin(key_rotation::follow(control.clone(), peers.clone())));
         spawn(Box::pin(async move { controllers.alerting.notify_without_leader(peers).await }));
     }
+
     spawn(Box::pin(swarm::clean_up_later(config.clone())));
     if !is_clear {
         tasks.push(tokio::spawn(cleanup.clear_later(stopped.clone())));
@@ -462,16 +469,43 @@ async fn serve(
             stopped.run_until_cancelled(sync).await;
         }));
     }
+
     workloads.wait_for_engine(&control).await;
     peer_network.dispatcher.hold_feeds(false);
+    announce_ready(&identity, &bound);
+    Ok(Components { stop, control, peer_network, leader, workloads, apis, tasks })
+}
+
+fn open_control(
+    config: &Config,
+    store: &Store,
+    identity: &Identity,
+    worker: Option<&Worker>,
+) -> anyhow::Result<Control> {
+    let options = smr_control::Options {
+        node_id: identity.record.id,
+        node_name: identity.record.name.clone(),
+    };
+    let control = Control::new(store.clone(), Arc::clone(&identity.data_key), options);
+    if let Some(key) = DigestKey::load(&config.data.dir.join("pki").join(worker::DIGEST_KEY))? {
+        control.set_digest_key(key);
+    }
+    if let Some(worker) = worker {
+        control.set_manager(worker.link.clone());
+    }
+    Ok(control)
+}
+
+/// Logs that the node is ready, and notifies systemd.
+fn announce_ready(identity: &Identity, bound: &[SocketAddr]) {
     let addresses: Vec<String> = bound.iter().map(SocketAddr::to_string).collect();
     tracing::info!(node = %identity.record.name, version = smr_wire::program_version(),
         api = addresses.join(", "), "ready");
+
     let ready = [sd_notify::NotifyState::Ready];
     if let Err(error) = sd_notify::notify(&ready) {
         tracing::debug!(%error, "cannot notify systemd");
     }
-    Ok(Components { stop, control, peer_network, leader, workloads, apis, tasks })
 }
 
 impl Components {

@@ -69,12 +69,14 @@ pub fn accident(options: Options, accident: Accident, parts: usize) -> Report {
     else {
         return setup_failed(world, "no standby");
     };
+
     world.accident = Some(accident);
     world.interruption = Some((parts, Interruption::PowerCut));
     if run_until(&mut world, 60_000, |world| world.accident.is_none().then_some(0)).is_none() {
         return setup_failed(world, "no update");
     }
     let last_write = world.ledger.latest;
+
     if accident == Accident::PrunedStandby {
         world.with_node(standby, |node, _| {
             node.files.journal = None;
@@ -91,6 +93,7 @@ pub fn accident(options: Options, accident: Accident, parts: usize) -> Report {
         );
         return report(world);
     }
+
     run(&mut world, 20_000);
     if accident == Accident::NewData {
         ask(&mut world, home, Change::Data(DataRequest::Deleted));
@@ -99,6 +102,7 @@ pub fn accident(options: Options, accident: Accident, parts: usize) -> Report {
     let files = &world.nodes[&standby].files;
     let is_kept = ![EMPTY, REINITIALIZED].contains(&files.journal.unwrap_or(files.volume));
     world.expect(is_kept, Check::CopiesKept, "the standby was overwritten");
+
     if accident == Accident::LateDisk {
         world.expect(
             world.ledger.latest == last_write,
@@ -112,6 +116,7 @@ pub fn accident(options: Options, accident: Accident, parts: usize) -> Report {
         world.expect(runs, Check::StartsWithData, "it does not start on an empty volume");
         ask(&mut world, leader, Change::Data(DataRequest::Failover));
     }
+
     if accident != Accident::NewData {
         let resumed =
             run_until(&mut world, 30_000, |world| (world.ledger.latest > last_write).then_some(0));

@@ -269,6 +269,7 @@ impl Agent {
                 for event in &report.events {
                     cx.log(self.me, || format!("{} {} {}", report.key, event.kind, event.message));
                 }
+
                 let serving = report.status.as_ref().map(|status| match cx.bug {
                     Some(Bug::ServeUnready) => status.addresses.clone(),
                     _ => status.serving.clone(),

@@ -198,6 +198,7 @@ impl World {
         let spec = object.spec()?;
         let meta = &object.definition.meta;
         let name = (meta.group.clone(), meta.name.clone());
+
         if let Some((rollout, _)) = mirror.rollouts.get(&name) {
             let is_settled = rollout.state.is_terminal()
                 || (matches!(rollout.state, RolloutState::Paused | RolloutState::Canary)
@@ -207,6 +208,7 @@ impl World {
                 return Some(Failure { check: Check::RolloutsEnd, message });
             }
         }
+
         let indexes: Vec<u32> =
             if spec.is_global() { Vec::new() } else { (1..=spec.replica_count()).collect() };
         for index in indexes {
@@ -222,6 +224,7 @@ impl World {
                 Some(_) => {}
             }
         }
+
         let range =
             ReplicaKey::new(&name.0, &name.1, 0)..=ReplicaKey::new(&name.0, &name.1, u32::MAX);
         for (key, (it, _)) in mirror.assignments.range(range) {
@@ -242,6 +245,7 @@ impl World {
             if it.reason.is_some() && waits_for_data(key, id, &object.definition, mirror) {
                 continue;
             }
+
             let running: Vec<&str> = node.engine.running(key).map(|it| it.image.as_str()).collect();
             if running != [wanted.image_reference().as_str()] {
                 return fail(format!(

@@ -276,6 +276,7 @@ impl Engine {
                 if required.any(|mount| !self.volumes.contains_key(&mount.source)) {
                     return failed(ActionErrorKind::Refused, ReasonCode::VolumeMissing);
                 }
+
                 let id = self.next_id();
                 for volume in mounts.iter().filter(|it| it.kind == MountKind::Volume) {
                     self.volumes.entry(volume.source.clone()).or_default();

@@ -47,6 +47,7 @@ impl Apis {
     ) -> anyhow::Result<Self> {
         let local = identity.record.worker.then(|| LocalApi::open(config, identity).map(Arc::new));
         let local = local.transpose()?;
+
         let (requests, membership_requests) = mpsc::channel(1);
         let host = swarm::host(config, requests);
         let docker =
@@ -63,6 +64,7 @@ impl Apis {
                 Box::pin(others.clone().reach(node, request))
             })),
         };
+
         let server_config = ServerConfig {
             idle_timeout: docker.is_some().then_some(smr_docker_api::IDLE_TIMEOUT),
             body_limit: usize::try_from(config.api.body_limit).unwrap_or(usize::MAX),
@@ -82,27 +84,18 @@ impl Apis {
         let server =
             Server::start(server_config, tls, control.clone(), runtime.clone(), relays).await?;
         let bound = server.addresses().to_vec();
+
         let dashboard_server =
             DashboardServer::start(config, certificate, identity, control, server.in_process())?;
+
         let render = telemetry::renderer(control.clone(), network.shared(), runtime.clone());
         let mut telemetry = Vec::new();
         for address in bind_addresses(&config.telemetry.listen) {
             let started = start_telemetry(address, Arc::clone(&render), runtime.clone()).await?;
             telemetry.push(started);
         }
-        if let Some(file) = &config.gitops.webhook_secret_file {
-            let secret = repository::read(file)?;
-            // An empty secret would let any client sign requests.
-            anyhow::ensure!(
-                !secret.trim().is_empty(),
-                "`{}` does not contain a secret",
-                file.display()
-            );
-            for address in bind_addresses(&config.gitops.webhook_listen) {
-                let started = start_webhook(address, secret.trim(), control.clone()).await?;
-                telemetry.push(started);
-            }
-        }
+        start_webhooks(config, control, &mut telemetry).await?;
+
         match &local {
             Some(local) => local.listens_on(&bound)?,
             None => identity.ensure_local_context(control, &bound)?,
@@ -131,4 +124,21 @@ impl Apis {
         }
         self.server.shutdown().await;
     }
+}
+
+async fn start_webhooks(
+    config: &Config,
+    control: &Control,
+    listeners: &mut Vec<smr_server::Telemetry>,
+) -> anyhow::Result<()> {
+    let Some(file) = &config.gitops.webhook_secret_file else { return Ok(()) };
+    let secret = repository::read(file)?;
+    // An empty secret would let any client sign requests.
+    anyhow::ensure!(!secret.trim().is_empty(), "`{}` does not contain a secret", file.display());
+
+    for address in bind_addresses(&config.gitops.webhook_listen) {
+        let started = start_webhook(address, secret.trim(), control.clone()).await?;
+        listeners.push(started);
+    }
+    Ok(())
 }

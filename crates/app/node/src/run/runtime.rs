@@ -31,6 +31,7 @@ pub(super) fn assemble(
 ) -> anyhow::Result<(Runtime, NodeTakeOvers)> {
     let scratch = config.data.dir.join("backup");
     prepare_scratch(&scratch)?;
+
     let own = Arc::clone(identity);
     let others =
         OtherNodes::new(control.clone(), peer_network.peers.clone(), move || own.credentials());
@@ -40,6 +41,7 @@ pub(super) fn assemble(
         async move { clients.client(node).await.map(|(client, member)| (client, member.name)) }
             .boxed()
     };
+
     let network_state = network.shared();
     let local = LocalReplicas {
         control: control.clone(),
@@ -53,6 +55,7 @@ pub(super) fn assemble(
         move || applied.iter().flat_map(smr_network::AppliedRevisions::take_responses).collect();
     let take_overs = NodeTakeOvers::new(others.clone(), local_undos, &config.data.dir)
         .map_err(anyhow::Error::msg)?;
+
     let runtime = Runtime {
         take_overs: Arc::new(take_overs.clone()),
         history: Arc::new(NodeHistory::start(

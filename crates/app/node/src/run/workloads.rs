@@ -48,6 +48,7 @@ impl Workloads {
             engine: Arc::clone(&engine),
             peers: peer_network.peers.clone(),
         }));
+
         let limits = CleanupLimits {
             percent: config.docker.image_cleanup_percent,
             enough_free: config.docker.image_cleanup_free,
@@ -55,6 +56,7 @@ impl Workloads {
         let disk = EngineDisk::open(config.data.dir.join("images.json"), limits);
         let _ = peer_network.images.set(OwnImages::new(Arc::clone(&engine), disk.clone()));
         let _ = peer_network.relay_target.set(Arc::clone(&engine));
+
         let own_network = has_own_network(config).await;
         let mut network = Network::prepare(
             config,
@@ -66,6 +68,7 @@ impl Workloads {
         if let Some(applied) = peer_network.dns_revisions.get() {
             applied.set_workers(Arc::new(OwnWorkers(peer_network.dispatcher.clone())));
         }
+
         let past_logs = PastLogs::open(
             config.data.dir.join("logs"),
             LogLimits { keep: config.logs.keep, max_size: config.logs.max_size },
@@ -97,6 +100,7 @@ impl Workloads {
             })),
         })
         .await?;
+
         network.start(&agent);
         let _ = peer_network.copies.set(agent.copy_receiver());
         let _ = peer_network.engine.set(agent.engine_status());

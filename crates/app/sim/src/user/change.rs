@@ -126,35 +126,9 @@ fn spec(random: &mut Random) -> ContainersSpec {
         replicas: Some(random.between(1, 4) as u32),
         ..ContainersSpec::default()
     };
-    let strategy = match random.below(6) {
-        0 => None,
-        1 => Some(Strategy::Global),
-        2 => Some(Strategy::Spread),
-        3 => Some(Strategy::Random),
-        _ => Some(Strategy::Binpack),
-    };
-    spec.placement = strategy.map(|it| Placement {
-        strategy: Some(it),
-        max_per_node: random.chance(200).then_some(1),
-        ..Placement::default()
-    });
-    let order = match random.below(3) {
-        0 => None,
-        1 => Some(UpdateOrder::StopFirst),
-        _ => Some(UpdateOrder::StartFirst),
-    };
-    spec.update = Some(UpdatePolicy {
-        parallelism: Some(random.between(0, 2) as u32),
-        order,
-        monitor: Some(GoDuration::from_secs(1)),
-        on_failure: match random.below(3) {
-            0 => None,
-            1 => Some(FailureAction::Rollback),
-            _ => Some(FailureAction::Continue),
-        },
-        canary: random.chance(100).then_some(1),
-        ..UpdatePolicy::default()
-    });
+    spec.placement = placement(random);
+    spec.update = Some(update_policy(random));
+
     if random.chance(150) {
         let host = (8080 + random.below(2)).to_string();
         spec.ports.push(Port { container: "80".to_owned(), host, ..Port::default() });
@@ -186,6 +160,41 @@ fn spec(random: &mut Random) -> ContainersSpec {
         });
     }
     spec
+}
+
+fn placement(random: &mut Random) -> Option<Placement> {
+    let strategy = match random.below(6) {
+        0 => None,
+        1 => Some(Strategy::Global),
+        2 => Some(Strategy::Spread),
+        3 => Some(Strategy::Random),
+        _ => Some(Strategy::Binpack),
+    };
+    strategy.map(|it| Placement {
+        strategy: Some(it),
+        max_per_node: random.chance(200).then_some(1),
+        ..Placement::default()
+    })
+}
+
+fn update_policy(random: &mut Random) -> UpdatePolicy {
+    let order = match random.below(3) {
+        0 => None,
+        1 => Some(UpdateOrder::StopFirst),
+        _ => Some(UpdateOrder::StartFirst),
+    };
+    UpdatePolicy {
+        parallelism: Some(random.between(0, 2) as u32),
+        order,
+        monitor: Some(GoDuration::from_secs(1)),
+        on_failure: match random.below(3) {
+            0 => None,
+            1 => Some(FailureAction::Rollback),
+            _ => Some(FailureAction::Continue),
+        },
+        canary: random.chance(100).then_some(1),
+        ..UpdatePolicy::default()
+    }
 }
 
 impl Change {
@@ -247,6 +256,7 @@ impl Change {
                 if !node.raft.config.majority(remains_up) {
                     return None;
                 }
+
                 let row = MEMBERS.key(*id);
                 let mut txn = Txn::new().when(row.unchanged(*seen));
                 for other in mirror.members.keys() {
@@ -280,6 +290,7 @@ impl Change {
                 if !may {
                     return None;
                 }
+
                 rollout.promoted |= from == RolloutState::Canary && *to == RolloutState::Updating;
                 rollout.state = *to;
                 rollout.failed.clear();

@@ -26,6 +26,7 @@ pub fn lost_manager(options: &Options) -> Result<Vec<u64>, Failure> {
     // A worker waits three seconds for its manager, and then tries the others.
     let resumed_at: BTreeMap<u64, u64> =
         WORKERS.map(|id| (id, lost_at + random.between(3000, 5000))).collect();
+
     let state = |id| MemberState {
         health: Some(Health::Ready),
         is_restricted: WORKERS.contains(&id),
@@ -33,6 +34,7 @@ pub fn lost_manager(options: &Options) -> Result<Vec<u64>, Failure> {
     };
     let mut detector = FailureDetector::new(LEADER, Duration::ZERO);
     detector.set_members(Duration::ZERO, &(1..=*WORKERS.end()).map(|id| (id, state(id))).collect());
+
     let mut down = Vec::new();
     for millis in (0..80).map(|tick| tick * TICK_MILLIS) {
         let now = Duration::from_millis(millis);
@@ -43,6 +45,7 @@ pub fn lost_manager(options: &Options) -> Result<Vec<u64>, Failure> {
             }
             None => node != lost || millis < lost_at,
         };
+
         let mut requests = if millis % 1000 == 0 { detector.ping() } else { Vec::new() };
         for step in detector.evaluate(now, &settings, |_| false) {
             match step {
@@ -60,6 +63,7 @@ pub fn lost_manager(options: &Options) -> Result<Vec<u64>, Failure> {
                 Step::Ready { .. } | Step::TransferLeadership { .. } => {}
             }
         }
+
         for Request { id, check } in requests {
             let reached =
                 |node| if answers(node) { PingResult::Reached } else { PingResult::Unreachable };
