@@ -341,36 +341,7 @@ impl ClusterAdmin<'_> {
     ) -> Result<RevokeResponse, Error> {
         self.control
             .update("certificate list", async |tx| {
-                let mut records = self.certificate_records()?;
-                let wanted = serial_or_name.to_ascii_lowercase();
-                if records.iter().any(|record| record.serial == wanted) {
-                    records.retain(|record| record.serial == wanted);
-                } else {
-                    // Local admin certificates all share one name, so they can only be revoked by
-                    // serial.
-                    records.retain(|record| {
-                        record.name == serial_or_name
-                            && record.not_after >= now
-                            && record.local.is_none()
-                    });
-                }
-                if records.is_empty() {
-                    if !is_serial(&wanted) {
-                        let wanted = serial_or_name.to_owned();
-                        return Err(ClusterError::NoCertificate { wanted }.into());
-                    }
-                    // The certificate predates recording, or its record was garbage collected.
-                    records.push(CertificateRecord {
-                        serial: wanted,
-                        name: String::new(),
-                        role: Role::Viewer,
-                        node: None,
-                        local: None,
-                        authority: String::new(),
-                        issued: now,
-                        not_after: Timestamp::MAX,
-                    });
-                }
+                let records = self.records_to_revoke(serial_or_name, now)?;
                 tx.require(CERTIFICATES.unchanged_since(tx.start_revision()));
                 let mut revoked = Vec::new();
                 for record in records {
@@ -381,6 +352,7 @@ impl ClusterAdmin<'_> {
                     tx.push(revocation.put(&record.serial));
                     revoked.push(record.info(Some(revocation), now));
                 }
+
                 if tx.has_writes() {
                     tx.event(self.control.cluster_event(
                         "certificate_revoked",
@@ -393,6 +365,42 @@ impl ClusterAdmin<'_> {
                 Ok(RevokeResponse { revoked })
             })
             .await
+    }
+
+    fn records_to_revoke(
+        self,
+        serial_or_name: &str,
+        now: Timestamp,
+    ) -> Result<Vec<CertificateRecord>, Error> {
+        let mut records = self.certificate_records()?;
+        let wanted = serial_or_name.to_ascii_lowercase();
+        if records.iter().any(|record| record.serial == wanted) {
+            records.retain(|record| record.serial == wanted);
+        } else {
+            // Local admin certificates all share one name, so they can only be revoked by serial.
+            records.retain(|record| {
+                record.name == serial_or_name && record.not_after >= now && record.local.is_none()
+            });
+        }
+
+        if records.is_empty() {
+            if !is_serial(&wanted) {
+                let wanted = serial_or_name.to_owned();
+                return Err(ClusterError::NoCertificate { wanted }.into());
+            }
+            // The certificate predates recording, or its record was garbage collected.
+            records.push(CertificateRecord {
+                serial: wanted,
+                name: String::new(),
+                role: Role::Viewer,
+                node: None,
+                local: None,
+                authority: String::new(),
+                issued: now,
+                not_after: Timestamp::MAX,
+            });
+        }
+        Ok(records)
     }
 
     /// Returns the revoked serial numbers from the local copy.

@@ -23,18 +23,8 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<Member, Error> {
         let id = self.control.node_id();
-        let features = self.control.rows(&NODES.view::<NodeFeatures>())?;
-        // One transaction cannot hold hundreds of members.
-        for worker in self.control.members()?.iter().filter(|it| it.restricted && it.id != id) {
-            let ops = if worker.outlives_managers(features.get(&worker.id))
-                && !without.contains(&worker.id)
-            {
-                vec![REJOINING.key(worker.id).put_raw("")]
-            } else {
-                self.plan_removal(worker, actor, None, now)?.1
-            };
-            self.control.write(ops).await?;
-        }
+        self.keep_or_remove_workers(without, actor, now).await?;
+
         self.control
             .update("member list", async |tx| {
                 let seen = tx.start_revision();
@@ -50,6 +40,7 @@ impl ClusterAdmin<'_> {
                 let joined =
                     old.as_ref().filter(|old| !is_other_machine(old)).map_or(now, |old| old.joined);
                 let member = registration.first_member(id, joined);
+
                 tx.require(MEMBERS.unchanged_since(seen));
                 tx.require(CERTIFICATES.unchanged_since(seen));
                 tx.extend([
@@ -63,6 +54,7 @@ impl ClusterAdmin<'_> {
                     tx.require(CLUSTER_ID.absent());
                     tx.push(CLUSTER_ID.put_raw(self.new_cluster_id()));
                 }
+
                 for lost in members.values() {
                     tx.extend(self.plan_removal(lost, actor, None, now)?.1);
                 }
@@ -80,6 +72,7 @@ impl ClusterAdmin<'_> {
                     let reason = format!("node `{}` was restored with a new key", old.name);
                     tx.extend(certificates.revoke(actor, &reason, now));
                 }
+
                 tx.event(self.control.cluster_event(
                     "cluster_recovered",
                     "node",
@@ -90,6 +83,28 @@ impl ClusterAdmin<'_> {
                 Ok(member)
             })
             .await
+    }
+
+    async fn keep_or_remove_workers(
+        self,
+        without: &[u64],
+        actor: &Actor,
+        now: Timestamp,
+    ) -> Result<(), Error> {
+        let id = self.control.node_id();
+        let features = self.control.rows(&NODES.view::<NodeFeatures>())?;
+        // One transaction cannot hold hundreds of members.
+        for worker in self.control.members()?.iter().filter(|it| it.restricted && it.id != id) {
+            let ops = if worker.outlives_managers(features.get(&worker.id))
+                && !without.contains(&worker.id)
+            {
+                vec![REJOINING.key(worker.id).put_raw("")]
+            } else {
+                self.plan_removal(worker, actor, None, now)?.1
+            };
+            self.control.write(ops).await?;
+        }
+        Ok(())
     }
 }
 

@@ -43,6 +43,7 @@ impl ClusterAdmin<'_> {
         }
         check_request(request)?;
         let key_id = request_key_id(&request.request)?;
+
         self.control
             .update("member list", async |tx| {
                 let token = self.token_of(caller, now)?;
@@ -51,24 +52,14 @@ impl ClusterAdmin<'_> {
                 if member.role == NodeRole::Worker {
                     self.end_trust_in_workers().await?;
                 }
+
                 let set = self.authorities_in(tx)?;
                 let subject = subject(request, &member)?;
                 let issued = set.active().sign_node(&request.request, &subject, lifetime, now)?;
-                if let Some((mut token, seen)) = token {
-                    token.check_uses_left(Some(member.id))?;
-                    let key = TOKENS.key(&token.id);
-                    tx.require(key.unchanged(seen));
-                    if !token.joined.contains(&member.id) {
-                        token.joined.push(member.id);
-                        tx.put(&key, &token);
-                        if !token.labels.is_empty() {
-                            let key = NODE_SETTINGS.key(member.id);
-                            let mut settings = tx.get(&key)?.unwrap_or_default();
-                            settings.labels.extend(token.labels);
-                            tx.put(&key, &settings);
-                        }
-                    }
+                if let Some((token, seen)) = token {
+                    use_token(tx, token, seen, member.id)?;
                 }
+
                 tx.put(&MEMBERS.key(member.id), &member);
                 tx.push(
                     CertificateRecord::from_identity(&issued.identity, set.active().hash(), now)
@@ -82,6 +73,7 @@ impl ClusterAdmin<'_> {
                     "admitted",
                     &actor,
                 ));
+
                 // The response lists the new member too.
                 tx.commit().await?;
                 let keys = (!member.restricted).then(|| self.control.data_key().expose_for_join());
@@ -198,6 +190,31 @@ impl ClusterAdmin<'_> {
             joined: now,
         })
     }
+}
+
+/// Counts a node against the uses of its token, once, and gives it the token's labels.
+fn use_token(
+    tx: &mut Transaction,
+    mut token: TokenRecord,
+    seen: Revision,
+    node: u64,
+) -> Result<(), Error> {
+    token.check_uses_left(Some(node))?;
+    let key = TOKENS.key(&token.id);
+    tx.require(key.unchanged(seen));
+    if token.joined.contains(&node) {
+        return Ok(());
+    }
+
+    token.joined.push(node);
+    tx.put(&key, &token);
+    if !token.labels.is_empty() {
+        let key = NODE_SETTINGS.key(node);
+        let mut settings = tx.get(&key)?.unwrap_or_default();
+        settings.labels.extend(token.labels);
+        tx.put(&key, &settings);
+    }
+    Ok(())
 }
 
 fn check_request(request: &JoinRequest) -> Result<(), Error> {

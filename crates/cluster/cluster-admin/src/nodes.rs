@@ -103,6 +103,7 @@ impl ClusterAdmin<'_> {
                 let mut new = patched(&old, patch)?;
                 new.trusted_for = trusted_for.or(new.trusted_for);
                 let member = self.control.row_with_revision(&member_key)?;
+
                 if let Some(based_on) = based_on {
                     let joined = member.as_ref().map_or(0, |(_, revision)| *revision);
                     if seen.max(joined) > based_on {
@@ -111,6 +112,7 @@ impl ClusterAdmin<'_> {
                     tx.require(settings_key.unchanged(seen));
                     tx.require(member_key.unchanged(joined));
                 }
+
                 if new != old {
                     tx.require(settings_key.unchanged(seen));
                     tx.put(&settings_key, &new);
@@ -126,6 +128,7 @@ impl ClusterAdmin<'_> {
                     tx.require(member_key.unchanged(seen));
                     tx.put(&member_key, &Member { role, ..member });
                 }
+
                 if tx.has_writes() {
                     let verb = if new.availability == old.availability {
                         "changed".to_owned()

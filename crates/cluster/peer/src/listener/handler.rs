@@ -110,6 +110,38 @@ fn admit<'a>(
         );
         return Err(Refused(Refusal::Protocol, text));
     };
+    require_cluster(shared, headers)?;
+    require_node_ids(shared, caller, headers)?;
+
+    let run = Run::parse(header_text(headers, &protocol::RUN));
+    let membership = shared.service.membership(caller, run.as_ref());
+    let is_worker = membership == Membership::Worker || !caller.identity.role.is_node();
+    require_member(shared, caller, membership)?;
+    require_level(shared, caller, sent_level)?;
+    if request.uri().path() != protocol::ENROL && caller.is_expired() {
+        let text = format!(
+            "the certificate of node `{}` expired at {}; the node must request a new one",
+            caller.id, caller.identity.not_after
+        );
+        return Err(Refused(Refusal::Expired, text));
+    }
+
+    if !is_worker {
+        return Ok((caller, Duration::ZERO));
+    }
+    if !protocol::is_for_workers(request.uri().path()) {
+        let text =
+            format!("node `{}` is a restricted worker; only managers may do this", caller.id);
+        return Err(Refused(Refusal::Role, text));
+    }
+    let delay = shared.worker_rates.delay(caller.id).ok_or_else(|| {
+        Refused(Refusal::Message, format!("node `{}` sends too many requests", caller.id))
+    })?;
+    Ok((caller, delay))
+}
+
+/// Rejects a request that is meant for another cluster.
+fn require_cluster(shared: &Shared, headers: &HeaderMap) -> Result<(), Refused> {
     let cluster = header_text(headers, &protocol::CLUSTER);
     if cluster != shared.peers.cluster() {
         let text = format!(
@@ -119,6 +151,11 @@ fn admit<'a>(
         );
         return Err(Refused(Refusal::Cluster, text));
     }
+    Ok(())
+}
+
+/// Rejects a request whose sender is not the caller, or whose target is not this node.
+fn require_node_ids(shared: &Shared, caller: &Caller, headers: &HeaderMap) -> Result<(), Refused> {
     let (sender, target) =
         (header_text(headers, &protocol::SENDER), header_text(headers, &protocol::TARGET));
     if sender.parse() != Ok(caller.id) {
@@ -132,30 +169,7 @@ fn admit<'a>(
         let text = format!("this is node `{}`, not node `{target}`", shared.peers.id());
         return Err(Refused(Refusal::Node, text));
     }
-    let run = Run::parse(header_text(headers, &protocol::RUN));
-    let membership = shared.service.membership(caller, run.as_ref());
-    let is_worker = membership == Membership::Worker || !caller.identity.role.is_node();
-    require_member(shared, caller, membership)?;
-    require_level(shared, caller, sent_level)?;
-    if request.uri().path() != protocol::ENROL && caller.is_expired() {
-        let text = format!(
-            "the certificate of node `{}` expired at {}; the node must request a new one",
-            caller.id, caller.identity.not_after
-        );
-        return Err(Refused(Refusal::Expired, text));
-    }
-    if !is_worker {
-        return Ok((caller, Duration::ZERO));
-    }
-    if !protocol::is_for_workers(request.uri().path()) {
-        let text =
-            format!("node `{}` is a restricted worker; only managers may do this", caller.id);
-        return Err(Refused(Refusal::Role, text));
-    }
-    let delay = shared.worker_rates.delay(caller.id).ok_or_else(|| {
-        Refused(Refusal::Message, format!("node `{}` sends too many requests", caller.id))
-    })?;
-    Ok((caller, delay))
+    Ok(())
 }
 
 /// Rejects a caller that is older than the previous release.
@@ -213,6 +227,7 @@ async fn route(
             .map_err(|_| Refused(Refusal::Message, format!("`{revision}` is not a revision")))?;
         return json(&shared.service.wait_for_dns_revision(caller.id, revision).await);
     }
+
     match path {
         protocol::PING => {
             let ping = parse(request, limits.message_timeout).await?;
