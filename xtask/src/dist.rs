@@ -43,6 +43,7 @@ pub(crate) fn dist(words: &[&str]) -> Result<()> {
         [folder] => PathBuf::from(folder),
         _ => bail!("`--out` is given twice"),
     };
+
     apt::ensure(&[apt::PACKAGES])?;
     let mut programs =
         files.iter().map(|file| Binary::read(Path::new(file))).collect::<Result<Vec<_>>>()?;
@@ -50,6 +51,7 @@ pub(crate) fn dist(words: &[&str]) -> Result<()> {
     for machine in to_build(&named, &given, TargetArchitecture::native()?)? {
         programs.push(release_build::build(machine, url)?);
     }
+
     let version = version();
     for program in &programs {
         let output = program.run(NAMES[0], &["--version"])?;
@@ -59,6 +61,7 @@ pub(crate) fn dist(words: &[&str]) -> Result<()> {
             output.trim()
         );
     }
+
     let machines: Vec<_> = programs.iter().map(|program| program.machine).collect();
     let third_party = licences::third_party(&dependencies::smr_packages(&machines)?)?;
     clear(&folder)?;
@@ -72,6 +75,7 @@ pub(crate) fn dist(words: &[&str]) -> Result<()> {
         image::write(program, compression, &image, &sbom::release_file(program.machine))?;
         deb::write(program, &version, compression, &folder)?;
     }
+
     fs::copy(root().join("LICENSE"), folder.join("LICENSE")).context("copy `LICENSE`")?;
     fs::write(folder.join(licences::THIRD_PARTY), third_party)?;
     if let Some(client) = mac_client {

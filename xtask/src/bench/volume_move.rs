@@ -26,18 +26,8 @@ const BLOCK: u64 = 64 << 10;
 pub(super) fn volume_move(rig: &Rig) -> Result<()> {
     let cluster = Cluster::form_binary(rig, &binary()?, "")?;
     let (client, dir) = (&cluster[1], rig.dir());
-    run(Command::new("ssh-keygen")
-        .args(["-q", "-t", "ed25519", "-N", "", "-f"])
-        .arg(dir.join("key")))?;
-    let key = dir.join("key").display().to_string();
-    fs::create_dir_all("/run/sshd")?;
-    let sshd = smr_testkit::server("sshd");
-    let server = format!(
-        "{sshd} -i -f /dev/null -h {key} -oAuthorizedKeysFile={key}.pub -oStrictModes=no -oUsePAM=no"
-    );
-    let ssh = format!(
-        "ssh -i {key} -oStrictHostKeyChecking=no -oUserKnownHostsFile=/dev/null -oLogLevel=error '-oProxyCommand={server}'"
-    );
+    let ssh = local_ssh_command(dir)?;
+
     let measure = |name: &str, files, bytes| {
         // It makes the changes when it is stopped, so the last pass finds all of them.
         let script = "trap \"touch /data/stopping; until [ -e /data/changed ]; do sleep 0.02; done; rm /data/stopping /data/changed; exit\" TERM; sleep 3600 & wait";
@@ -48,6 +38,7 @@ pub(super) fn volume_move(rig: &Rig) -> Result<()> {
         let inspected = rig[1].docker().inspect(&format!("bench-{name}-1"))?;
         let data = Path::new(inspected["Mounts"][0]["Source"].as_str().context("its volume")?);
         write(data, files, bytes, 1)?;
+
         let rsync = || {
             let (to, start) = (format!("localhost:{}/{name}", dir.display()), Instant::now());
             run(Command::new("rsync")
@@ -59,6 +50,7 @@ pub(super) fn volume_move(rig: &Rig) -> Result<()> {
         };
         run(&mut Command::new("sync"))?;
         let first = rsync()?;
+
         let id = client.ok(&["volume", "move", &format!("bench/{name}"), "n2"])?;
         let since = Instant::now();
         while !data.join("stopping").exists() {
@@ -69,6 +61,7 @@ pub(super) fn volume_move(rig: &Rig) -> Result<()> {
             );
             pace(Duration::from_millis(200));
         }
+
         write(data, files, bytes, 100)?;
         File::create(data.join("changed"))?;
         let since = Instant::now();
@@ -81,18 +74,13 @@ pub(super) fn volume_move(rig: &Rig) -> Result<()> {
             pace(Duration::from_millis(20));
         }
         let (stop, last) = (since.elapsed().as_secs_f64(), rsync()?);
+
         let log = client.ok(&["operation", "logs", id.trim()])?;
-        let seconds = |text: &str| -> Result<f64> {
-            Ok(log
-                .split(text)
-                .nth(1)
-                .and_then(|it| it.split(' ').next())
-                .context(log.clone())?
-                .parse()?)
-        };
+        let seconds = |label: &str| logged_seconds(&log, label);
         let (own_first, own_last) = (seconds("the pass took ")?, seconds("the last pass took ")?);
         Ok([own_first, first, own_last, last, stop])
     };
+
     let mut rows = Vec::new();
     for (name, files, bytes) in TREES {
         let rounds = (0..ROUNDS).map(|round| measure(&format!("{name}{round}"), files, bytes));
@@ -106,9 +94,33 @@ pub(super) fn volume_move(rig: &Rig) -> Result<()> {
             vec!["the replica is stopped".to_owned(), stop, String::new(), String::new()],
         ]);
     }
+
     let peer = format!("rsync {}", program_version(Path::new("rsync"), "--version")?);
     table(&["Seconds", "smr", &peer, "Ratio"], &rows);
     Ok(())
+}
+
+/// Creates a key in `dir`, and returns an `ssh` command that starts its own server.
+fn local_ssh_command(dir: &Path) -> Result<String> {
+    run(Command::new("ssh-keygen")
+        .args(["-q", "-t", "ed25519", "-N", "", "-f"])
+        .arg(dir.join("key")))?;
+    let key = dir.join("key").display().to_string();
+    fs::create_dir_all("/run/sshd")?;
+
+    let sshd = smr_testkit::server("sshd");
+    let server = format!(
+        "{sshd} -i -f /dev/null -h {key} -oAuthorizedKeysFile={key}.pub -oStrictModes=no -oUsePAM=no"
+    );
+    Ok(format!(
+        "ssh -i {key} -oStrictHostKeyChecking=no -oUserKnownHostsFile=/dev/null -oLogLevel=error '-oProxyCommand={server}'"
+    ))
+}
+
+/// Returns the number after `label` in the log of an operation.
+fn logged_seconds(log: &str, label: &str) -> Result<f64> {
+    let number = log.split(label).nth(1).and_then(|it| it.split(' ').next());
+    Ok(number.with_context(|| log.to_owned())?.parse()?)
 }
 
 fn run(command: &mut Command) -> Result<()> {
