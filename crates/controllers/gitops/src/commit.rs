@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use smr_control::Actor;
 use smr_git::{Author, Change, Error as GitError, Tree};
-use smr_model::{Definition, Kind, ObjectKey, ReasonCode, Spec};
+use smr_model::{Definition, Kind, ObjectKey, ReasonCode, Spec, decode_text};
 use smr_wire::{ApiError, Code, GitopsAction, GitopsCommit, GitopsCommitted};
 
 use crate::{
@@ -126,7 +126,7 @@ fn patch_file(tree: &Tree, file: &str, request: &GitopsCommit) -> Result<(Tree, 
             Vec::new(),
         )
     })?;
-    if smr_pack::is_compose(&text) {
+    if decode_text(&text).is_ok_and(|text| smr_pack::is_compose(&text)) {
         let message = format!(
             "`{file}` is a Compose file, and only definitions can be patched; edit it with Git"
         );

@@ -24,7 +24,7 @@ use crate::{
 pub fn is_compose(text: &str) -> bool {
     let has_key = |name: &str| {
         text.lines().any(|line| {
-            let line = line.trim_start_matches(['\u{feff}', '"', '{']);
+            let line = line.trim_start_matches(['"', '{']);
             let rest =
                 line.strip_prefix(name).map(|rest| rest.trim_start_matches('"').trim_start());
             rest.is_some_and(|rest| rest.starts_with(':'))
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn a_compose_file_has_services_and_no_kind() {
         assert!(is_compose("# shop\nservices:\n  web: {image: a}\n"));
-        assert!(is_compose("\u{feff}{\"services\": {}}"));
+        assert!(is_compose("{\"services\": {}}"));
         assert!(!is_compose("kind: custom\nspec: {}\nservices: x\n"));
         assert!(!is_compose("spec:\n  services: x\n"));
     }

@@ -2,11 +2,12 @@
 
 use std::{
     fs::{self, File},
-    io::Read as _,
+    io::{self, Read as _},
     path::{Path, PathBuf},
 };
 
 use serde::Deserialize;
+use smr_values::text::decode_text;
 
 use crate::{Error, error::Cause};
 
@@ -35,11 +36,14 @@ impl PackMetadata {
     /// Fails if the file is missing or unreadable, or lacks the name or version.
     pub fn read(dir: &Path) -> Result<Self, Error> {
         let path = find(dir)?;
-        let mut text = String::new();
+        let failed = |source| Error::Read { path: path.clone(), source };
+        let mut bytes = Vec::new();
         File::open(&path)
-            .and_then(|file| file.take(MAX_FILE_BYTES).read_to_string(&mut text))
-            .map_err(|source| Error::Read { path: path.clone(), source })?;
-        Self::parse(text.trim_start_matches('\u{feff}'), &path)
+            .and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes))
+            .map_err(failed)?;
+        let text = decode_text(bytes)
+            .map_err(|why| failed(io::Error::new(io::ErrorKind::InvalidData, why)))?;
+        Self::parse(&text, &path)
     }
 
     fn parse(text: &str, path: &Path) -> Result<Self, Error> {

@@ -98,27 +98,24 @@ async fn write(
     let mut stream = settings.client()?.backup(lock).await?;
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".part");
-    let temp_path = path.with_file_name(name);
+    let temp_path = path.with_file_name(&name);
     let failed = |source| Error::Write { path: temp_path.clone(), source };
-    let mut file = create_private_file(&temp_path).map_err(failed)?;
-    let written = async {
-        while let Some(chunk) = stream.next().await {
-            file.write_all(&chunk?).map_err(failed)?;
-        }
-        file.sync_all().map_err(failed)?;
-        (hooks.verify)(&temp_path, BackupKeys { data: None, passphrase })
-            .map_err(|source| Error::Backup { path: path.to_owned(), source })
+
+    // The name is not random, so that the next backup replaces what a killed one has left.
+    let dir = temp_path.parent().unwrap_or(Path::new("."));
+    let mut part = tempfile::Builder::new()
+        .prefix(&name)
+        .rand_bytes(0)
+        .make_in(dir, create_private_file)
+        .map_err(failed)?;
+    while let Some(chunk) = stream.next().await {
+        part.as_file_mut().write_all(&chunk?).map_err(failed)?;
     }
-    .await;
-    let info = match written {
-        Ok(info) => info,
-        Err(err) => {
-            let _ = fs::remove_file(&temp_path);
-            return Err(err);
-        }
-    };
-    fs::rename(&temp_path, path)
-        .map_err(|source| Error::Write { path: path.to_owned(), source })?;
+    part.as_file().sync_all().map_err(failed)?;
+
+    let info = (hooks.verify)(&temp_path, BackupKeys { data: None, passphrase })
+        .map_err(|source| Error::Backup { path: path.to_owned(), source })?;
+    part.persist(path).map_err(|err| Error::Write { path: path.to_owned(), source: err.error })?;
     Ok(info)
 }
 

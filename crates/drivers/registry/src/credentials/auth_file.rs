@@ -2,11 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, DirBuilder, OpenOptions},
+    fs::{DirBuilder, OpenOptions},
     io::Write as _,
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
-    path::{Path, PathBuf},
-    process,
+    path::Path,
 };
 
 use secrecy::{ExposeSecret as _, SecretString, zeroize::Zeroizing};
@@ -75,26 +74,23 @@ fn write(path: &Path, entries: &Entries) -> Result<(), Error> {
     let text =
         serde_saphyr::to_string(entries).expect("a map of strings always serializes to YAML");
     let text = Zeroizing::new(text);
-    if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
-    }
-    let temporary = PathBuf::from(format!("{}.{}", path.display(), process::id()));
-    let _ = fs::remove_file(&temporary);
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary);
-    let written = file.and_then(|mut file| {
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    });
-    written.map_err(|err| {
-        let _ = fs::remove_file(&temporary);
-        failed(err)
-    })
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
+
+    // The library's own way to open it would put the random name into error messages.
+    let create = |temporary: &Path| {
+        OpenOptions::new().write(true).create_new(true).mode(0o600).open(temporary)
+    };
+    let mut temporary = tempfile::Builder::new().make_in(dir, create).map_err(failed)?;
+    let file = temporary.as_file_mut();
+    file.write_all(text.as_bytes()).map_err(failed)?;
+    file.sync_all().map_err(failed)?;
+    temporary.persist(path).map(drop).map_err(|err| failed(err.error))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
+    use std::{fs, os::unix::fs::PermissionsExt as _};
 
     use super::*;
 

@@ -78,7 +78,7 @@ fn stages(text: &str, args: &BTreeMap<String, String>) -> Vec<Stage> {
 /// Returns the instructions, each on one line, without comments and here-documents.
 fn instructions(text: &str) -> Vec<String> {
     let (mut instructions, mut current) = (Vec::new(), String::new());
-    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let mut lines = text.lines().map(str::trim);
     while let Some(line) = lines.next() {
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -138,7 +138,7 @@ mod tests {
     fn the_images_of_the_needed_stages_are_found() {
         let stages = "FROM one AS a\nFROM two AS b\nCOPY --link --from=A /x /\nFROM three\n";
         for (text, target, expected) in [
-            ("\u{feff}from --platform=$P shop-web as Base\r\nFROM base\r\n", "", "shop-web"),
+            ("from --platform=$P shop-web as Base\r\nFROM base\r\n", "", "shop-web"),
             ("FROM base AS base", "", "base"),
             (stages, "", "three"),
             (stages, "b", "one two"),

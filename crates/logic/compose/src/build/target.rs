@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use serde::Serialize;
 use serde_json::Value;
-use smr_model::full_image_name;
+use smr_model::{decode_text, full_image_name};
 
 use super::{Buildable, Problem, dockerfile};
 use crate::{
@@ -223,7 +223,9 @@ impl Target {
                 }
                 let path = resolve(context, &self.dockerfile);
                 match files.read(&path) {
-                    Ok(Some(bytes)) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+                    // Docker accepts other encodings, for example in comments.
+                    Ok(Some(bytes)) => Ok(decode_text(&bytes)
+                        .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned())),
                     Ok(None) => Err(missing(&path)),
                     Err(why) => Err((format!("cannot read `{}`: {why}", files.name(&path)), "")),
                 }

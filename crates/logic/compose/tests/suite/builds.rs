@@ -13,6 +13,7 @@ fn plans(services: &str, selection: &BuildSelection) -> (Vec<BuildPlan>, String)
     let files = [
         ("/p/compose.yaml", &*text),
         ("/p/Dockerfile", ""),
+        ("/p/Dockerfile.marked", "\u{feff}FROM shop-web\r\n"),
         ("/p/.env", "TOKEN=s3cret\nHOME=/home/me"),
         ("/p/common/compose.yaml", "services: {base: {build: {target: run}}}"),
     ];
@@ -64,6 +65,14 @@ fn the_image_of_another_service_is_built_first_and_shipped_only_if_selected() {
     assert_eq!(targets.get("shop_proxy"), None);
 
     assert_eq!(bake(services, &BuildSelection::All).1["shop_proxy"].get("contexts"), None);
+}
+
+#[test]
+fn a_dockerfile_may_start_with_a_byte_order_mark() {
+    let services = "web: {build: .}, worker: {build: {dockerfile: Dockerfile.marked}}";
+
+    let (_, targets) = bake(services, &BuildSelection::All);
+    assert_eq!(targets["shop_worker"]["contexts"], json!({"shop-web": "target:shop_web"}));
 }
 
 #[test]
