@@ -229,7 +229,7 @@ impl ClusterAdmin<'_> {
             });
         }
         let lifetime = request.ttl_seconds.map_or(lifetime, Duration::from_secs);
-        let role = request.role.parse()?;
+        let role = request.role.parse().map_err(smr_pki::PkiError::from)?;
         let credentials = self.issue_user(&request.name, role, lifetime, actor, now).await?;
         let record = CertificateRecord::from_identity(credentials.identity(), String::new(), now);
         let bundle = Secret::new(credentials.bundle().expose_secret());

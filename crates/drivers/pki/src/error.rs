@@ -101,11 +101,8 @@ pub enum PkiError {
         name: String,
     },
     /// A role this version does not know.
-    #[error("unknown role `{role}`; use admin, operator, viewer or node")]
-    UnknownRole {
-        /// The unknown role.
-        role: String,
-    },
+    #[error(transparent)]
+    UnknownRole(#[from] smr_model::UnknownRole),
     /// A node certificate has a malformed node ID, or more than one.
     #[error("the certificate of node `{name}` has no valid node ID; expected `smr://node/NUMBER`")]
     BadNodeId {
@@ -216,7 +213,7 @@ impl PkiError {
             | Self::NotAnAuthority { .. } => {
                 Some("use a certificate issued by this cluster".to_owned())
             }
-            Self::UnknownRole { .. }
+            Self::UnknownRole(_)
             | Self::NodeRoleForUser { .. }
             | Self::NotAMember { .. }
             | Self::BadName { .. }

@@ -25,7 +25,6 @@ mod passphrase;
 mod provider;
 mod request;
 mod revocation;
-mod role;
 mod serial;
 mod subject;
 mod tls;
@@ -58,9 +57,9 @@ pub use pass::{Pass, PassKey, random_code};
 pub use passphrase::{KdfCosts, KeyLock, LockError, LockedKey};
 pub use request::{SigningRequest, request_key_id};
 pub use revocation::RevocationList;
-pub use role::Role;
 pub use secrecy::{ExposeSecret, SecretString};
 pub use serial::issuing_node;
+pub use smr_model::Role;
 pub use subject::Subject;
 pub use tls::{
     Alpn, ExpectedPeer, ExpiredPeers, TlsMaterial, client_config, join_client_config,

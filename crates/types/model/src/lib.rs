@@ -39,6 +39,7 @@ mod reason;
 mod redact;
 mod release;
 mod request_json;
+mod role;
 mod route_guards;
 mod route_label;
 mod routes;
@@ -111,6 +112,7 @@ pub use reason::{Blame, Reason, ReasonCode};
 pub use redact::{MASK, OMITTED_SECRET, confidential, content_fields, hide_login, redact};
 pub use release::{Gate, GenerationStatus, Orphan, Release, ReleaseState, ReleaseStatus};
 pub use request_json::parse_request_json;
+pub use role::{Role, UnknownRole};
 pub use route_guards::keep_guards;
 pub use route_label::{ROUTES_LABEL, misplaced_guard, routes_in_label, show_routes_in_label};
 pub use routes::{

@@ -270,7 +270,7 @@ impl ClusterError {
                 PkiError::BadRequest { .. }
                 | PkiError::BadName { .. }
                 | PkiError::BadDomain { .. }
-                | PkiError::UnknownRole { .. }
+                | PkiError::UnknownRole(_)
                 | PkiError::NodeRoleForUser { .. },
             ) => Code::BadRequest,
             Self::NoAuthorities => Code::Unavailable,

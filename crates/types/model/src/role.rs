@@ -4,8 +4,6 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::PkiError;
-
 /// The role in a certificate's subject (`OU`). Users have exactly one of `Viewer`, `Operator` and
 /// `Admin`. `Node` is for managers, `Worker` for restricted workers and `Join` for joining hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -91,14 +89,19 @@ impl fmt::Display for Role {
     }
 }
 
-impl FromStr for Role {
-    type Err = PkiError;
+/// A name that is no role in this version.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("unknown role `{0}`; use admin, operator, viewer or node")]
+pub struct UnknownRole(String);
 
-    fn from_str(text: &str) -> Result<Self, PkiError> {
+impl FromStr for Role {
+    type Err = UnknownRole;
+
+    fn from_str(text: &str) -> Result<Self, UnknownRole> {
         Self::ALL
             .into_iter()
             .find(|role| role.as_str() == text)
-            .ok_or_else(|| PkiError::UnknownRole { role: text.to_owned() })
+            .ok_or_else(|| UnknownRole(text.to_owned()))
     }
 }
 
