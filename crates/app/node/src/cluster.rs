@@ -300,7 +300,7 @@ pub(crate) async fn bootstrap(
     control: &Control,
     facts: &MemberFacts,
 ) -> anyhow::Result<()> {
-    if control.cluster_id()?.is_none() || control.members()?.is_empty() {
+    if control.cluster_id()?.is_none() || control.nodes().members()?.is_empty() {
         match control.admin().register_founder(facts, Timestamp::now()).await? {
             Registration::Registered(_) => {}
             Registration::Refused(rejection) => bail!(rejection),

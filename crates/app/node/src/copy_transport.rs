@@ -14,7 +14,8 @@ pub(crate) struct PeerCopies {
 impl PeerCopies {
     /// Restricted workers accept only managers. Each pair of nodes starts at another one.
     async fn next_hop(&self, to: u64) -> u64 {
-        let is_restricted = self.control.member(to).ok().flatten().is_some_and(|it| it.restricted);
+        let is_restricted =
+            self.control.nodes().member(to).ok().flatten().is_some_and(|it| it.restricted);
         let mut managers = self.peers.managers();
         if !is_restricted || !self.control.is_restricted_worker() || managers.is_empty() {
             return to;

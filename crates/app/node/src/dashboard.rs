@@ -191,7 +191,10 @@ impl ServingNode for DashboardBackend {
     fn context(&self, requested: &str) -> Result<String, ApiError> {
         let own = self.control.node_name();
         // Accept any member's name: several nodes may share one host name.
-        if requested == "-" || requested == own || self.control.find_member(requested).is_ok() {
+        if requested == "-"
+            || requested == own
+            || self.control.nodes().find_member(requested).is_ok()
+        {
             return Ok(if requested == "-" { own } else { requested }.to_owned());
         }
         let message = format!("cluster `{requested}` not found");

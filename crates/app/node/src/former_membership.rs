@@ -76,7 +76,7 @@ impl FormerMembership {
         if let Some(rejection) = self.control.admin().confirm_membership(&self.facts).await? {
             anyhow::bail!(rejection);
         }
-        let members = self.control.members()?;
+        let members = self.control.nodes().members()?;
         for node in &others {
             if let Some(member) = members.iter().find(|member| member.id.to_string() == *node)
                 && !self.is_restored_elsewhere(member).await?
@@ -100,7 +100,7 @@ impl FormerMembership {
     /// Returns whether a member has taken its id from a backup, on another host, and reports no container of this engine.
     async fn is_restored_elsewhere(&self, member: &Member) -> anyhow::Result<bool> {
         let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
-        if member.joined.to_string() != self.control.last_recovery()?
+        if member.joined.to_string() != self.control.nodes().last_recovery()?
             || host(&member.peer) == host(&self.facts.peer)
         {
             return Ok(false);

@@ -215,7 +215,7 @@ impl Identity {
                     () = stop.cancelled() => return,
                     () = tokio::time::sleep(CLOCK_POLL_INTERVAL) => {
                         // A rotation of the CA waits for the report that may have failed.
-                        let retries = outcome.is_err() && control.leader().is_some();
+                        let retries = outcome.is_err() && control.nodes().leader().is_some();
                         if (retries || is_due()) && Instant::now() >= not_before {
                             break;
                         }

@@ -18,7 +18,7 @@ pub(crate) async fn keep_updated(control: Control, data: PathBuf, stop: Cancella
             () = stop.cancelled() => return,
             () = members_changed(&mut changes, count) => {}
         }
-        let Ok(members) = control.members() else { continue };
+        let Ok(members) = control.nodes().members() else { continue };
         count = members.len();
         if members.is_empty() {
             continue;

@@ -166,7 +166,7 @@ pub(crate) async fn adopt(config: &Config, control: &Control) -> Result<()> {
     }
 
     for decision in evidence.decisions() {
-        control.store_decision("local data", decision).await?;
+        control.data().store_decision("local data", decision).await?;
     }
     Ok(())
 }
@@ -201,7 +201,7 @@ async fn examine_engine(
         evidence.containers.push(StartedContainer { replica: ownership.replica, started, written });
     }
 
-    let volumes = evidence.volumes_to_look_for(&control.data_plan())?;
+    let volumes = evidence.volumes_to_look_for(&control.data().data_plan())?;
     for volume in volumes {
         if !engine.volume_exists(&volume).await? {
             evidence.missing_volumes.insert(volume);

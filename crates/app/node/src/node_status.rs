@@ -196,9 +196,10 @@ pub(crate) async fn run(
             manager_keys: crate::worker::manager_keys(&config).map(str::to_owned).collect(),
         };
 
-        let mut stored = control.put_node(&node).await.map(drop);
+        let mut stored = control.nodes().put_node(&node).await.map(drop);
         if stored.is_ok() && is_known && !start_reported {
             stored = control
+                .replicas()
                 .report(startup_report(&control, rollback_reason.as_deref()))
                 .await
                 .map(drop);

@@ -132,7 +132,7 @@ impl StartupRegistration {
 /// Returns whether the local copy of the keyspace has this run registered.
 pub(crate) fn is_registered(control: &Control, facts: &MemberFacts) -> bool {
     let id = control.node_id();
-    let member = control.member(id).ok().flatten();
+    let member = control.nodes().member(id).ok().flatten();
     let instance = control.raw_row(&INSTANCES.key(id)).ok().flatten();
     member.is_some_and(|it| it.epoch == facts.epoch && it.peer == facts.peer)
         && instance.is_some_and(|kv| kv.value == facts.instance.as_bytes())

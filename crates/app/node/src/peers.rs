@@ -113,7 +113,7 @@ impl MembershipCache {
     pub(crate) fn refresh(&self, control: &Control) -> Result<(), smr_control::Error> {
         // Load revocations first: they need only keys, so a corrupt record cannot block them.
         control.admin().load_revocations(&self.revoked)?;
-        let records = control.members()?;
+        let records = control.nodes().members()?;
         // Read instances after the records: an instance that is newer than its epoch rejects only
         // older runs.
         let mut runs = BTreeMap::new();
@@ -204,7 +204,7 @@ impl MembershipCache {
 
 /// Returns whether a node may read any image. One that is not known yet may be a new restricted worker.
 fn is_trusted(control: &Control, node: u64) -> bool {
-    matches!(control.member(node), Ok(Some(member)) if !member.restricted)
+    matches!(control.nodes().member(node), Ok(Some(member)) if !member.restricted)
 }
 
 /// Waits for a change among `count` members. Rereading all of them for each would occupy a manager
@@ -294,7 +294,7 @@ impl Service for NodeService {
     }
 
     fn stored_level(&self, node: u64) -> Option<u32> {
-        self.control.feature_level(node).ok().flatten()
+        self.control.nodes().feature_level(node).ok().flatten()
     }
 
     async fn raft(&self, _: u64, rpc: Rpc) -> Result<Vec<u8>, ServiceError> {
@@ -398,7 +398,7 @@ impl Service for NodeService {
         request: RegisterRequest,
     ) -> Result<Membership, ServiceError> {
         let failed = |error: smr_control::Error| ServiceError(error.to_string());
-        let Some(member) = self.control.member(from.id).map_err(failed)? else {
+        let Some(member) = self.control.nodes().member(from.id).map_err(failed)? else {
             return Ok(Membership::Unknown);
         };
         if let Some(text) = self.detect_copy(&member, &request).await {

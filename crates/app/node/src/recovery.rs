@@ -40,7 +40,10 @@ pub(crate) async fn become_sole_manager(
     let workers: BTreeSet<u64> = control.keys(&REJOINING)?.into_iter().collect();
     if !workers.is_empty() {
         if record.restored_without.is_some() {
-            control.store_decision("copies", |plan| plan.preserve_own_copies(&workers)).await?;
+            control
+                .data()
+                .store_decision("copies", |plan| plan.preserve_own_copies(&workers))
+                .await?;
         }
         tracing::info!(count = workers.len(), "waiting for the workers to report their data");
         for worker in network.dispatcher.collect_reports(&workers).await {
@@ -53,7 +56,7 @@ pub(crate) async fn become_sole_manager(
                 message,
             };
             control.write(vec![HEALTH.key(worker).put(&health)]).await?;
-            let name = control.data_plan().node_name(worker);
+            let name = control.data().data_plan().node_name(worker);
             tracing::warn!(
                 name,
                 "a worker is off, or still has its managers; continuing without it"

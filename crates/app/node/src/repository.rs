@@ -28,6 +28,7 @@ pub(crate) async fn run(config: Gitops, control: Control, stop: CancellationToke
             let definitions = definitions(&config)?;
             let actor = Actor::node(control.node_name());
             let applied = control
+                .objects()
                 .apply_request(ApplyRequest::parsed(definitions, Vec::new()), &actor)
                 .await?;
             anyhow::Ok(applied)

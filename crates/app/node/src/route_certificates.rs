@@ -70,9 +70,9 @@ impl Surroundings for NodeSurroundings {
 
 impl NodeSurroundings {
     fn ready_peers(&self) -> Result<Vec<u64>, smr_control::Error> {
-        let health = self.control.node_health()?;
+        let health = self.control.nodes().node_health()?;
         let is_ready = |id: &u64| health.get(id).is_none_or(|it| it.state == Health::Ready);
-        let members = self.control.members()?.into_iter().map(|member| member.id);
+        let members = self.control.nodes().members()?.into_iter().map(|member| member.id);
         Ok(members.filter(|id| *id != self.control.node_id() && is_ready(id)).collect())
     }
 }

@@ -372,7 +372,7 @@ async fn serve(
         peers: peer_network.peers.clone(),
         streams: smr_runtime::OpenStreams::default(),
     });
-    control.set_engines(&(Arc::clone(&engines) as Arc<dyn smr_control::EngineRelay>));
+    control.nodes().set_engines(&(Arc::clone(&engines) as Arc<dyn smr_control::EngineRelay>));
     let network = &workloads.network;
     peer_network.peers.set_overlay_addresses(network.shared().device_addresses());
     let apis = Apis::start(
@@ -491,7 +491,7 @@ fn open_control(
         control.set_digest_key(key);
     }
     if let Some(worker) = worker {
-        control.set_manager(worker.link.clone());
+        control.nodes().set_manager(worker.link.clone());
     }
     Ok(control)
 }

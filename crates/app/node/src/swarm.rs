@@ -185,7 +185,8 @@ impl Transitions {
 async fn address_registered(control: &Control, address: &str) {
     let id = control.node_id();
     let mut changes = Reflector::new(control.store(), [MEMBERS.key(id).range()]);
-    while control.member(id).is_ok_and(|it| it.is_none_or(|member| member.peer != address)) {
+    while control.nodes().member(id).is_ok_and(|it| it.is_none_or(|member| member.peer != address))
+    {
         changes.changed().await;
     }
 }

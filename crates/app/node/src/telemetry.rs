@@ -140,7 +140,10 @@ fn write_network_metrics(network: &NetworkShared, text: &mut String) {
 /// Writes the sync state of each repository.
 fn write_gitops_metrics(control: &Control, text: &mut String) {
     // Local reads complete immediately.
-    let Some(Ok(list)) = control.with_stale_reads(true).gitops(None).now_or_never() else { return };
+    let Some(Ok(list)) = control.with_stale_reads(true).projects().gitops(None).now_or_never()
+    else {
+        return;
+    };
     let names = ["smr_gitops_state", "smr_gitops_last_sync_timestamp_seconds"];
     for name in names.into_iter().filter(|_| !list.items.is_empty()) {
         let _ = writeln!(text, "# TYPE {name} gauge");
@@ -160,7 +163,7 @@ fn write_gitops_metrics(control: &Control, text: &mut String) {
 /// Writes when each job last succeeded, and the age of each replica's backup and standby.
 fn write_job_metrics(control: &Control, text: &mut String) {
     let control = control.with_stale_reads(true);
-    let Some(Ok(list)) = control.jobs().now_or_never() else { return };
+    let Some(Ok(list)) = control.data().jobs().now_or_never() else { return };
     let (mut jobs, mut backups, now) =
         (String::new(), String::new(), jiff::Timestamp::now().as_second());
     for smr_wire::JobView { key, state } in list.items.iter().filter(|it| !it.state.cron.is_empty())
@@ -176,7 +179,7 @@ fn write_job_metrics(control: &Control, text: &mut String) {
         }
     }
     let mut standbys = String::new();
-    for copy in control.copy_views().unwrap_or_default() {
+    for copy in control.data().copy_views().unwrap_or_default() {
         let Some(time) = copy.as_of.filter(|_| copy.state == "standby") else { continue };
         let labels =
             format!("group=\"{}\",replica=\"{}\",node=\"{}\"", copy.group, copy.replica, copy.node);
@@ -209,7 +212,7 @@ fn write_node_metrics(control: &Control, text: &mut String) {
         let _ = writeln!(text, "# TYPE {name} {kind}\n{name} {value}");
     }
     // Local reads complete immediately.
-    let Some(Ok((_, statuses))) = control.statuses().now_or_never() else { return };
+    let Some(Ok((_, statuses))) = control.replicas().statuses().now_or_never() else { return };
     let mut states: BTreeMap<&str, u64> = BTreeMap::new();
     let _ = writeln!(text, "# TYPE containers gauge");
     // A moving replica has a status on two nodes, and a series must not appear twice.

@@ -64,7 +64,7 @@ impl<T: 'static> Call<T> {
 
         let options = smr_control::Options { node_id: node, node_name: format!("n{node}") };
         let time = world.nodes[&node].clock(world.now);
-        let control = Control::new(store, data_key(), options).at_time(time);
+        let control = Control::with_clock(store, data_key(), options, Some(time));
 
         let future = async move { operation(control).await }.boxed_local();
         Self { node, boot: world.nodes[&node].boot, future, rows, link, awaited: None }

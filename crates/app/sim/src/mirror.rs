@@ -48,7 +48,8 @@ impl Object {
             return Some(Self { revision: kv.mod_revision, ..object });
         }
 
-        let record = DecryptedObject::decode(kv, &data_key()).ok()?;
+        let record =
+            DecryptedObject::decode(kv, &smr_control::DataCipher(data_key().into())).ok()?;
         Some(Self {
             definition: Rc::new(record.clone().into_runnable().definition),
             uid: record.uid.clone(),

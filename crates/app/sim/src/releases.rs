@@ -6,7 +6,7 @@ mod programs;
 
 use std::{collections::BTreeMap, task::Poll};
 
-use smr_control::{Actor, ApplyRequest, is_rollback_unstored};
+use smr_control::{Actor, is_rollback_unstored};
 use smr_keyspace::{RELEASES, service_object};
 use smr_model::{Release, ReleaseState};
 use smr_pki::Role;
@@ -149,12 +149,21 @@ impl Project {
             remove_orphans: true,
             ..ApplyQuery::default()
         };
-        let request =
-            ApplyRequest::decode(&file.text(), "compose.yaml", &query).expect("the file is valid");
+        let request = smr_control::decode_apply(&file.text(), "compose.yaml", &query)
+            .expect("the file is valid");
 
         let call = Call::new(&self.world, node, async |control| {
             let user = Actor { name: "user".to_owned(), role: Role::Admin };
-            Some(control.apply_request(request, &user).await.ok()?.releases.first()?.number)
+            Some(
+                control
+                    .objects()
+                    .apply_request(request, &user)
+                    .await
+                    .ok()?
+                    .releases
+                    .first()?
+                    .number,
+            )
         });
         self.applies.push(Apply { file, call: Some(call), number: None });
     }
@@ -196,7 +205,7 @@ impl Project {
         {
             let key = service_object(service.clone());
             return Some(Call::new(&self.world, node.id, async move |control| {
-                drop(control.store_automatic_rollback(&key).await)
+                drop(control.releases().store_automatic_rollback(&key).await)
             }));
         }
 
@@ -204,7 +213,7 @@ impl Project {
         let is_due = release.status.state == ReleaseState::Ready && !release.orphans.is_empty();
         is_due.then(|| {
             Call::new(&self.world, node.id, async |control| {
-                drop(control.remove_orphans(GROUP).await)
+                drop(control.projects().remove_orphans(GROUP).await)
             })
         })
     }

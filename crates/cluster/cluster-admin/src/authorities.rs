@@ -158,9 +158,9 @@ impl ClusterAdmin<'_> {
         let current: BTreeSet<String> = hashes.iter().cloned().collect();
         let signing = set.active().hash();
         let reports = self.control.rows(&TRUST)?;
-        let health = self.control.node_health()?;
+        let health = self.control.nodes().node_health()?;
         let records = self.certificate_records()?;
-        let nodes = self.control.members()?.into_iter().map(|member| {
+        let nodes = self.control.nodes().members()?.into_iter().map(|member| {
             let report = reports.get(&member.id);
             let is_renewed = |report: &TrustReport| {
                 records.iter().any(|r| r.serial == report.serial && r.authority == signing)

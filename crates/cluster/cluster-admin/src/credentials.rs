@@ -147,7 +147,9 @@ impl ClusterAdmin<'_> {
     /// removed.
     pub fn is_revoked_with_issuer(self, serial: &str) -> Result<bool, Error> {
         let Some(record) = self.control.row(&CERTIFICATES.key(serial))? else {
-            return Ok(issuing_node(serial).is_some_and(|node| self.control.is_removed(node)));
+            return Ok(
+                issuing_node(serial).is_some_and(|node| self.control.nodes().is_removed(node))
+            );
         };
         let revocation = self.control.row(&REVOKED.key(serial))?;
         Ok(revocation.zip(record.local).is_some_and(|(revocation, issuer)| {

@@ -201,7 +201,8 @@ impl ClusterAdmin<'_> {
     /// Returns the names of the managers that have not reported the keys of the record.
     fn managers_behind(self, record: &DataKeyRecord) -> Result<Vec<String>, Error> {
         let wanted = KeyReport { active: record.active.clone(), next: record.next.clone() };
-        let (reports, mut members) = (self.control.rows(&REPORTS)?, self.control.members()?);
+        let (reports, mut members) =
+            (self.control.rows(&REPORTS)?, self.control.nodes().members()?);
         members.retain(|it| !it.restricted && reports.get(&it.id) != Some(&wanted));
         Ok(members.into_iter().map(|it| it.name).collect())
     }

@@ -94,7 +94,9 @@ impl ClusterAdmin<'_> {
         let id = self.control.node_id();
         let features = self.control.rows(&NODES.view::<NodeFeatures>())?;
         // One transaction cannot hold hundreds of members.
-        for worker in self.control.members()?.iter().filter(|it| it.restricted && it.id != id) {
+        for worker in
+            self.control.nodes().members()?.iter().filter(|it| it.restricted && it.id != id)
+        {
             let ops = if worker.outlives_managers(features.get(&worker.id))
                 && !without.contains(&worker.id)
             {

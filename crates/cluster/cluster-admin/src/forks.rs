@@ -25,7 +25,7 @@ impl ClusterAdmin<'_> {
             return Ok(Some(rejection));
         }
         let id = self.control.node_id();
-        if self.control.member(id)?.is_some() {
+        if self.control.nodes().member(id)?.is_some() {
             return Ok(None);
         }
         let cluster = self.control.cluster_id()?.unwrap_or_default();
@@ -56,7 +56,8 @@ impl ClusterAdmin<'_> {
 
     /// Marks a member as forked and emits an event, at most once.
     pub async fn record_fork(self, id: u64) -> Result<(), Error> {
-        let name = self.control.member(id)?.map_or_else(|| id.to_string(), |member| member.name);
+        let name =
+            self.control.nodes().member(id)?.map_or_else(|| id.to_string(), |member| member.name);
         let actor = Actor::node(self.control.node_name());
         let mut event = self.control.cluster_event("node_forked", "node", &name, "noticed", &actor);
         event.message = format!(

@@ -47,7 +47,7 @@ impl ClusterAdmin<'_> {
         self.control
             .update("member list", async |tx| {
                 let token = self.token_of(caller, now)?;
-                self.control.check_joining_level(request.feature_level)?;
+                self.control.nodes().check_joining_level(request.feature_level)?;
                 let member = self.pending_member(tx, request, &key_id, token.as_ref(), now)?;
                 if member.role == NodeRole::Worker {
                     self.end_trust_in_workers().await?;
@@ -84,7 +84,7 @@ impl ClusterAdmin<'_> {
                     certificate: issued.pem,
                     authorities: set.trust().to_pem(),
                     data_key: Secret::new(keys.as_ref().map_or("", |it| it.as_str())),
-                    members: self.control.members()?,
+                    members: self.control.nodes().members()?,
                 })
             })
             .await
@@ -105,7 +105,7 @@ impl ClusterAdmin<'_> {
             token.check_uses_left(None)?;
         }
         let id = self.control.store().leader();
-        let leader = id.map(|id| self.control.member(id)).transpose()?.flatten();
+        let leader = id.map(|id| self.control.nodes().member(id)).transpose()?.flatten();
         let (leader, peer) = leader.map(|it| (it.name, it.peer)).unwrap_or_default();
         let overlay = self.control.network().state()?.config;
         Ok(JoinRequirements {
@@ -114,7 +114,7 @@ impl ClusterAdmin<'_> {
             is_leader: id == Some(self.control.node_id()),
             overlay_cidr: overlay.map(|it| it.network.to_string()).unwrap_or_default(),
             role: token.map(|(token, _)| token.role),
-            workers: self.control.settings()?.workers,
+            workers: self.control.nodes().settings()?.workers,
         })
     }
 
@@ -140,7 +140,7 @@ impl ClusterAdmin<'_> {
         now: Timestamp,
     ) -> Result<Member, Error> {
         tx.require(MEMBERS.unchanged_since(tx.start_revision()));
-        let members = self.control.members()?;
+        let members = self.control.nodes().members()?;
         if let Some(old) = members.iter().find(|member| member.key_id == key_id) {
             // The epoch counts the starts of a node.
             let has_started = old.epoch > 0;

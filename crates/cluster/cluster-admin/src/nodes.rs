@@ -95,7 +95,7 @@ impl ClusterAdmin<'_> {
         let subject = format!("node {id_or_name}");
         self.control
             .update(&subject, async |tx| {
-                let status = self.control.node_view(id_or_name)?.status;
+                let status = self.control.nodes().node_view(id_or_name)?.status;
                 let (id, name) = (status.id, status.name);
                 let (settings_key, member_key) = (NODE_SETTINGS.key(id), MEMBERS.key(id));
                 let (old, seen) =
@@ -146,13 +146,13 @@ impl ClusterAdmin<'_> {
                 Ok(())
             })
             .await?;
-        self.control.node_view(id_or_name)
+        self.control.nodes().node_view(id_or_name)
     }
 
     /// A promoted restricted worker restarts without state, and so without the overlay that leads through its
     /// router. It would then wait for the leader for ever.
     async fn check_reachable(self, id_or_name: &str) -> Result<(), Error> {
-        let member = self.control.node_view(id_or_name).ok().and_then(|node| node.member);
+        let member = self.control.nodes().node_view(id_or_name).ok().and_then(|node| node.member);
         let Some(Member { name, peer, .. }) = member.filter(|it| it.restricted) else {
             return Ok(());
         };
@@ -203,14 +203,14 @@ impl ClusterAdmin<'_> {
         self.control
             .update(&format!("node {id_or_name}"), async |tx| {
                 let seen = tx.start_revision();
-                let member = self.control.find_member(id_or_name)?;
+                let member = self.control.nodes().find_member(id_or_name)?;
                 self.check_other_voter(member.id, &member.name)?;
                 self.check_quorum_without(member.id, &member.name)?;
                 let health = self.control.row(&HEALTH.key(member.id))?;
                 // Without a health record, a node counts as ready if it has ever started.
                 let is_ready =
                     health.map_or(member.epoch > 0, |health| health.state == Health::Ready);
-                self.control.data_plan().refuse_last_copies(member.id)?;
+                self.control.data().data_plan().refuse_last_copies(member.id)?;
                 if is_ready && !force {
                     return Err(ClusterError::NodeReady { name: member.name }.into());
                 }
@@ -282,7 +282,7 @@ impl ClusterAdmin<'_> {
     /// Fails unless another member can vote in place of this one. It may be a learner: of two members
     /// with role voter only one votes, and the leader passes the vote on before it gives up its own.
     fn check_successor(self, id: u64, name: &str) -> Result<(), Error> {
-        let (raft, health) = (self.control.store().status(), self.control.node_health()?);
+        let (raft, health) = (self.control.store().status(), self.control.nodes().node_health()?);
         let is_reachable = |it: &NodeHealth| it.state == Health::Ready || it.is_down_by_engine();
         let can_vote = |other: &Member| {
             other.id != id
@@ -291,7 +291,7 @@ impl ClusterAdmin<'_> {
                     || (raft.learners.contains(&other.id) && other.epoch > 0))
                 && health.get(&other.id).is_none_or(is_reachable)
         };
-        if self.control.members()?.iter().any(can_vote) {
+        if self.control.nodes().members()?.iter().any(can_vote) {
             return Ok(());
         }
         Err(ClusterError::LastVoter { name: name.to_owned() }.into())
@@ -300,7 +300,7 @@ impl ClusterAdmin<'_> {
     /// Fails if no other member is a voter or eligible to become one.
     fn check_other_voter(self, id: u64, name: &str) -> Result<(), Error> {
         let voters = self.control.store().status().voters;
-        let others = self.control.members()?.into_iter().filter(|member| member.id != id);
+        let others = self.control.nodes().members()?.into_iter().filter(|member| member.id != id);
         let may_vote = others.filter(|member| member.role == NodeRole::Voter).count();
         if may_vote == 0 || voters == [id] {
             return Err(ClusterError::LastVoter { name: name.to_owned() }.into());
@@ -312,7 +312,7 @@ impl ClusterAdmin<'_> {
     /// is lost as soon as it is removed.
     fn check_quorum_without(self, id: u64, name: &str) -> Result<(), Error> {
         let voters = self.control.store().status().voters;
-        let (members, health) = (self.control.rows(&MEMBERS)?, self.control.node_health()?);
+        let (members, health) = (self.control.rows(&MEMBERS)?, self.control.nodes().node_health()?);
         let is_live = |voter: &u64| {
             let down = health.get(voter).is_some_and(|health| health.state == Health::Down);
             members.contains_key(voter) && !down

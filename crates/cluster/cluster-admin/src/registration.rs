@@ -119,7 +119,7 @@ impl ClusterAdmin<'_> {
     ) -> Result<Registration, Error> {
         let id = self.control.node_id();
         self.control.strict_barrier().await?;
-        if self.control.members()?.is_empty() {
+        if self.control.nodes().members()?.is_empty() {
             let member = facts.first_member(id, now);
             let (settings, seen) =
                 self.control.row_with_revision(&CLUSTER_SETTINGS)?.unwrap_or_default();
@@ -191,7 +191,7 @@ impl ClusterAdmin<'_> {
                     return Ok(Registration::Registered(new));
                 }
                 if new.restricted && (&new.peer, &new.api) != (&old.peer, &old.api) {
-                    check_own_addresses(&new, &self.control.members()?)?;
+                    check_own_addresses(&new, &self.control.nodes().members()?)?;
                 }
                 tx.put(&key, &new);
                 tx.push(INSTANCES.key(id).put_raw(facts.instance.as_str()));
@@ -233,10 +233,10 @@ impl ClusterAdmin<'_> {
         id: u64,
         facts: &MemberFacts,
     ) -> Result<Option<RegistrationRefused>, Error> {
-        if let Some(RemovedMember { name, by, .. }) = self.control.removed(id)? {
+        if let Some(RemovedMember { name, by, .. }) = self.control.nodes().removed(id)? {
             return Ok(Some(RegistrationRefused::Removed { id, name, by }));
         }
-        let Some(member) = self.control.member(id)? else { return Ok(None) };
+        let Some(member) = self.control.nodes().member(id)? else { return Ok(None) };
         let differ = |a: &str, b: &str| !a.is_empty() && !b.is_empty() && a != b;
         if differ(&member.key_id, &facts.key_id) {
             return Ok(Some(RegistrationRefused::OtherKey { id, name: member.name }));

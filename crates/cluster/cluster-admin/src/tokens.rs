@@ -220,9 +220,9 @@ impl ClusterAdmin<'_> {
     /// its other addresses.
     fn api_endpoints(self, own_ips: &[IpAddr]) -> Result<Vec<String>, Error> {
         const MAX_LISTED: usize = 8;
-        let health = self.control.node_health()?;
+        let health = self.control.nodes().node_health()?;
         let is_up = |id: u64| health.get(&id).is_none_or(|health| health.state == Health::Ready);
-        let mut members = self.control.members()?;
+        let mut members = self.control.nodes().members()?;
         members.retain(|member| is_up(member.id) && is_api_url(&member.api));
         let mut apis: Vec<String> =
             members.iter().take(MAX_LISTED).map(|it| it.api.clone()).collect();

@@ -39,13 +39,13 @@ impl ClusterAdmin<'_> {
     /// # Errors
     /// [`Error::OlderMember`] while a member would convert workers in the way of 0.6.
     pub async fn end_trust_in_workers(self) -> Result<(), Error> {
-        if self.control.settings()?.workers == WorkerTrust::Restricted {
+        if self.control.nodes().settings()?.workers == WorkerTrust::Restricted {
             return Ok(());
         }
-        self.control.require_feature(Feature::SafeDefaults)?;
+        self.control.nodes().require_feature(Feature::SafeDefaults)?;
 
         // One transaction cannot hold hundreds of members.
-        for worker in self.control.members()?.iter().filter(|it| it.is_trusted_worker()) {
+        for worker in self.control.nodes().members()?.iter().filter(|it| it.is_trusted_worker()) {
             let key = NODE_SETTINGS.key(worker.id);
             let mark = async |tx: &mut Transaction| -> Result<(), Error> {
                 let settings = tx.get(&key)?.unwrap_or_default();
@@ -71,7 +71,7 @@ impl ClusterAdmin<'_> {
     pub async fn convert_workers(self, waits_for_images: bool) -> Result<Conversion, Error> {
         self.end_trust_in_workers().await?;
 
-        let mut members = self.control.members()?;
+        let mut members = self.control.nodes().members()?;
         members.retain(|it| it.restricted != (it.role == NodeRole::Worker));
         let (promoted, trusted): (Vec<_>, Vec<_>) = members.iter().partition(|it| it.restricted);
         for Member { id, name, .. } in promoted {
@@ -84,7 +84,10 @@ impl ClusterAdmin<'_> {
                 ready.push(*worker);
             }
         }
-        if waits_for_images && !ready.is_empty() && self.control.has_images_to_copy().await? {
+        if waits_for_images
+            && !ready.is_empty()
+            && self.control.images().has_images_to_copy().await?
+        {
             return Ok(Conversion::WaitsForImages);
         }
         for Member { id, name, .. } in &ready {
@@ -118,7 +121,7 @@ impl ClusterAdmin<'_> {
         let settings = tx.get(&NODE_SETTINGS.key(id))?.unwrap_or_default();
         let status = tx.get(&NODES.key(id))?;
         let own_labels = status.as_ref().map(|it| it.labels.clone()).unwrap_or_default();
-        let targets = self.control.backup_targets_used_on(id)?;
+        let targets = self.control.nodes().backup_targets_used_on(id)?;
         tx.put(&NODE_SETTINGS.key(id), &restricted_settings(settings, own_labels, targets));
 
         if let Some(mut status) = status {

@@ -1,4 +1,4 @@
-//! The [`Control`] handle, on which all operations of this crate are implemented.
+//! The [`Control`] handle: this node's identity, its store and read barriers.
 
 use std::{
     collections::BTreeMap,
@@ -9,23 +9,11 @@ use jiff::Timestamp;
 use smr_keyspace::OBJECTS;
 use smr_model::{EngineSpec, ObjectKey, canonical_json};
 use smr_pki::{DataKey, DigestKey, Role};
+use smr_planning::{DecryptedObject, Disclosure, ObjectSnapshot};
 use smr_state::{KeyValue, Revision};
 use smr_store::Store;
 
-use crate::{DecryptedObject, Disclosure, Error, Manager, Registries, event_ring::EventRing};
-
-/// A snapshot of all objects at one revision, for agents.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ObjectSnapshot {
-    /// Revision of the keyspace this was read at.
-    pub revision: Revision,
-    /// The objects, in key order.
-    pub objects: Vec<Arc<DecryptedObject>>,
-    /// Objects that exist but cannot be read: damaged, from a newer version, or encrypted with
-    /// another key. Their desired state is unknown, so their containers and other resources must be
-    /// left alone.
-    pub unreadable: Vec<ObjectKey>,
-}
+use crate::{Error, Manager, Registries, events::log::EventRing};
 
 /// Identity of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,13 +34,13 @@ pub struct Control {
     disclosure: Disclosure,
     /// The revision that rows are read at, if it is not the newest.
     pub(crate) pinned: Option<Revision>,
-    /// The time that plans use, if it is not that of the clock.
-    time: Option<Timestamp>,
 }
 
 pub(crate) struct Inner {
     pub(crate) store: Store,
-    pub(crate) data_key: Arc<DataKey>,
+    cipher: crate::DataCipher,
+    /// The time that plans use, if it is not that of the clock.
+    time: Option<Timestamp>,
     pub(crate) options: Options,
     pub(crate) event_ring: EventRing,
     pub(crate) registries: OnceLock<Arc<dyn Registries>>,
@@ -62,7 +50,7 @@ pub(crate) struct Inner {
     digest_key: OnceLock<DigestKey>,
     /// The manager, if this node is a restricted worker.
     pub(crate) manager: OnceLock<Arc<dyn Manager>>,
-    pub(crate) nodes: Mutex<Option<crate::node_cache::NodeCache>>,
+    pub(crate) nodes: Mutex<Option<crate::nodes::cache::NodeCache>>,
     pub(crate) withheld: tokio::sync::watch::Sender<crate::Withheld>,
     /// Cache of decoded objects by key. Most are unchanged between reads.
     object_cache: Mutex<BTreeMap<String, Arc<DecryptedObject>>>,
@@ -72,12 +60,22 @@ impl Control {
     /// Creates the object API over `store`, encrypting confidential values with `data_key`.
     /// Responses are masked for the viewer role; see [`Control::for_role`].
     pub fn new(store: Store, data_key: impl Into<Arc<DataKey>>, options: Options) -> Self {
-        let data_key = data_key.into();
+        Self::with_clock(store, data_key, options, None)
+    }
+
+    /// Like [`new`](Self::new). With a `time`, plans record that in place of the clock's, as a simulation needs.
+    pub fn with_clock(
+        store: Store,
+        data_key: impl Into<Arc<DataKey>>,
+        options: Options,
+        time: Option<Timestamp>,
+    ) -> Self {
         let ring = EventRing::new(options.node_id);
         let inner = Inner {
             nodes: Mutex::default(),
             store,
-            data_key,
+            cipher: crate::DataCipher(data_key.into()),
+            time,
             options,
             event_ring: ring,
             registries: OnceLock::new(),
@@ -87,13 +85,7 @@ impl Control {
             withheld: tokio::sync::watch::Sender::default(),
             object_cache: Mutex::default(),
         };
-        Self {
-            inner: Arc::new(inner),
-            stale: false,
-            disclosure: Disclosure::Viewer,
-            pinned: None,
-            time: None,
-        }
+        Self { inner: Arc::new(inner), stale: false, disclosure: Disclosure::Viewer, pinned: None }
     }
 
     /// Returns a handle that reads rows as they were at `revision`, until that is compacted.
@@ -102,15 +94,15 @@ impl Control {
         Self { pinned: Some(revision), ..self.clone() }
     }
 
-    /// Returns a handle whose plans read no clock, so that they depend only on their request and the rows.
+    /// Returns a handle that acts as another node.
     #[must_use]
-    pub fn at_time(&self, time: Timestamp) -> Self {
-        Self { time: Some(time), ..self.clone() }
+    pub fn acting_as(&self, node: Options) -> Self {
+        Self::new(self.store().clone(), Arc::clone(&self.inner.cipher.0), node)
     }
 
     /// Returns the time to record in a plan.
     pub(crate) fn now(&self) -> Timestamp {
-        self.time.unwrap_or_else(now)
+        self.inner.time.unwrap_or_else(now)
     }
 
     /// Sets the key of [`fingerprint`](Self::fingerprint), in place of that of the data key. Only the
@@ -150,7 +142,12 @@ impl Control {
 
     /// Returns the key that encrypts confidential values, for records other than objects.
     pub fn data_key(&self) -> &DataKey {
-        &self.inner.data_key
+        &self.inner.cipher.0
+    }
+
+    /// Returns the same key, for the records of `smr-planning`.
+    pub(crate) fn cipher(&self) -> &crate::DataCipher {
+        &self.inner.cipher
     }
 
     /// Returns the id of this node.
@@ -166,15 +163,6 @@ impl Control {
     /// Returns the revision of the local copy of the keyspace.
     pub fn revision(&self) -> Revision {
         self.inner.store.revision()
-    }
-
-    /// Returns all objects, decrypted and in key order, with the revision of the read.
-    ///
-    /// For agents. Reads the local copy, which may lag behind the cluster but never behind what
-    /// this node has already observed. An unreadable object is logged and listed by key, so that
-    /// one damaged record does not block the others.
-    pub async fn objects(&self) -> Result<ObjectSnapshot, Error> {
-        self.stored_objects()
     }
 
     pub(crate) fn stored_objects(&self) -> Result<ObjectSnapshot, Error> {
@@ -219,14 +207,14 @@ impl Control {
 
     /// Decodes and decrypts an object from a watched key.
     pub fn decode(&self, kv: &KeyValue) -> Result<DecryptedObject, Error> {
-        DecryptedObject::decode(kv, &self.inner.data_key)
+        Ok(DecryptedObject::decode(kv, self.cipher())?)
     }
 
     /// Returns a keyed digest of a container specification as 32 hex digits. Equal specifications
     /// have equal digests on this node, and the digest reveals nothing about their values.
     pub fn fingerprint(&self, spec: &EngineSpec) -> String {
         let text = canonical_json(spec);
-        let key = self.inner.digest_key.get_or_init(|| self.inner.data_key.digest_key());
+        let key = self.inner.digest_key.get_or_init(|| self.data_key().digest_key());
         let mut digest = key.digest("container-spec", text.as_bytes());
         digest.truncate(32);
         digest

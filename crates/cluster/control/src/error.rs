@@ -1,12 +1,12 @@
 //! Request errors and their mapping to control API responses.
 
-mod cluster;
+pub(crate) mod cluster;
 
 use smr_model::{Kind, ObjectKey, Owner, RolloutState};
 use smr_pki::{EncryptionError, JoinTokenError, PkiError, RotationError};
 use smr_wire::{ApiError, Code, ErrorDetail, Parameter};
 
-pub use cluster::{ClusterError, LinkProblem, TokenProblem};
+use crate::ClusterError;
 
 /// A failed request. Nothing was changed, unless stated otherwise.
 #[derive(Debug, thiserror::Error)]
@@ -257,14 +257,7 @@ impl Error {
         message: impl Into<String>,
         hint: impl Into<String>,
     ) -> Self {
-        let message = format!("`{key}`: {}", message.into());
-        let detail = ErrorDetail {
-            path: path.into(),
-            message,
-            hint: Some(hint.into()),
-            ..ErrorDetail::default()
-        };
-        Self::Invalid { details: vec![detail] }
+        smr_planning::Error::invalid(key, path, message, hint).into()
     }
 
     /// Converts the error of a failed read barrier.
@@ -439,6 +432,39 @@ Self::NoJob { .. } => Some("`smrctl job ls` lists the jobs".to_owned()),
 impl From<smr_keyspace::DecodeError> for Error {
     fn from(error: smr_keyspace::DecodeError) -> Self {
         Self::Damaged { key: error.key, source: error.source }
+    }
+}
+
+impl From<smr_planning::Error> for Error {
+    fn from(error: smr_planning::Error) -> Self {
+        use smr_planning::Error as Plan;
+        match error {
+            Plan::Invalid { details } => Self::Invalid { details },
+            Plan::Parameter { name, value, allowed } => Self::Parameter { name, value, allowed },
+            Plan::NoObject { key } => Self::NoObject { key },
+            Plan::Owned { key, owner } => Self::Owned { key, owner },
+            Plan::NameTaken { key, other } => Self::NameTaken { key, other },
+            Plan::OlderNode { key, fields, node } => Self::OlderNode { key, fields, node },
+            Plan::InUse { used } => Self::InUse { used },
+            Plan::Contended { key } => Self::Contended { key },
+            Plan::TooLarge { key, bytes, limit } => Self::TooLarge { key, bytes, limit },
+            Plan::Damaged { key, source } => Self::Damaged { key, source },
+            Plan::NoGeneration { key, generation, kept } => {
+                Self::NoGeneration { key, generation, kept }
+            }
+            Plan::SameDefinition { key, generation } => Self::SameDefinition { key, generation },
+            Plan::Rollback { problem, hint } => Self::Rollback { problem, hint },
+            Plan::VolumeRefused { message, hint } => Self::VolumeRefused { message, hint },
+            Plan::Source(error) => *error
+                .downcast()
+                .expect("a plan returns only the errors of this crate's rows and cipher"),
+        }
+    }
+}
+
+impl From<Vec<smr_takeover::Refusal>> for Error {
+    fn from(refusals: Vec<smr_takeover::Refusal>) -> Self {
+        smr_planning::Error::from(refusals).into()
     }
 }
 

@@ -1,46 +1,25 @@
 //! The overlay's state in the keyspace: configuration, subnet leases and link reports. It uses the
 //! flannel-compatible formats of [`smr_mesh`].
 
-mod conflict_check;
-mod host_reservations;
-mod isolated;
-mod keys;
-mod range;
+pub(crate) mod host_reservations;
+pub(crate) mod isolated;
+pub(crate) mod keys;
+pub(crate) mod range;
+pub(crate) mod services;
 
 use std::collections::BTreeSet;
 
 use smr_keyspace::{
-    KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, NETWORK_CONFIG, Raw, RowKey, SUBNETS, flannel_range,
+    KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, NETWORK_CONFIG, Raw, RowKey, SUBNETS,
 };
 use smr_mesh::{
-    Exhausted, Lease, Leases, LinkReport, NetworkConfig, NoSubnet, Reports, SubnetKey,
-    choose_subnet, reserved,
+    Exhausted, Lease, LinkReport, NetworkConfig, NoSubnet, SubnetKey, choose_subnet, reserved,
 };
 use smr_model::{Kind, ObjectKey};
-use smr_state::{RangeQuery, Revision, Txn};
+use smr_planning::{Actor, NetworkState};
+use smr_state::{Revision, Txn};
 
-use crate::{Actor, Control, Error, Transaction};
-
-pub(crate) use conflict_check::ConflictCheck;
-pub use host_reservations::{HostReservations, Listening};
-pub use isolated::OverlayNetwork;
-pub use keys::{OwnAnnouncement, PendingPeers};
-pub use range::RangeChangePlan;
-
-/// A snapshot of the overlay's state at one revision.
-#[derive(Debug, Clone, Default)]
-pub struct NetworkState {
-    /// Revision this was read at.
-    pub revision: Revision,
-    /// The network configuration; `None` until a node has created it.
-    pub config: Option<NetworkConfig>,
-    /// All leases.
-    pub leases: Leases,
-    /// Link reports of all nodes.
-    pub reports: Reports,
-    /// One error message per unreadable record.
-    pub problems: Vec<String>,
-}
+use crate::{Control, Error, Transaction};
 
 /// Why a node has no subnet.
 #[derive(Debug, thiserror::Error)]
@@ -90,6 +69,13 @@ impl Control {
     }
 }
 
+impl NetworkHandle<'_> {
+    /// Reads the overlay's state from the local copy.
+    pub fn state(self) -> Result<NetworkState, Error> {
+        Ok(self.control.planner().network_state()?)
+    }
+}
+
 fn lease_key(subnet: &SubnetKey) -> RowKey<Raw> {
     SUBNETS.key(subnet.to_string())
 }
@@ -113,34 +99,6 @@ fn take_subnet(
 }
 
 impl NetworkHandle<'_> {
-    /// Reads the overlay's state from the local copy.
-    pub fn state(self) -> Result<NetworkState, Error> {
-        let found = self.control.scan(RangeQuery::new(flannel_range()))?;
-        let mut state = NetworkState { revision: found.revision, ..NetworkState::default() };
-        for kv in &found.kvs {
-            if kv.key == NETWORK_CONFIG.as_str() {
-                match NetworkConfig::parse(&kv.value) {
-                    Ok(config) => state.config = Some(config),
-                    Err(error) => state.problems.push(error.to_string()),
-                }
-            } else if SUBNETS.contains(&kv.key) {
-                match (SubnetKey::parse(&kv.key), Lease::parse(&kv.key, &kv.value)) {
-                    (Ok(subnet), Ok(lease)) => drop(state.leases.insert(subnet, lease)),
-                    (Err(error), _) | (_, Err(error)) => state.problems.push(error.to_string()),
-                }
-            }
-        }
-        let reports = LINK_REPORTS.query().at(found.revision);
-        for kv in self.control.scan(reports)?.kvs {
-            let Some(id) = LINK_REPORTS.key_of(&kv) else { continue };
-            match LinkReport::parse(&kv.key, &kv.value) {
-                Ok(report) => drop(state.reports.insert(id, report)),
-                Err(error) => state.problems.push(error.to_string()),
-            }
-        }
-        Ok(state)
-    }
-
     /// Creates the network configuration if there is none, and returns the one in effect.
     pub async fn init_network(self, wanted: &NetworkConfig) -> Result<NetworkConfig, Error> {
         self.control.strict_barrier().await?;
@@ -233,6 +191,7 @@ impl NetworkHandle<'_> {
             key.prefix
         );
         self.control
+            .objects()
             .apply(
                 &text,
                 "the network of the cluster",

@@ -1,111 +1,35 @@
-//! Objects: get, list, delete.
+//! Objects of every kind: applying, reading and deleting them, and their history.
+//!
+//! Here belongs what carries out a request for an object. What that request may do, and what it writes,
+//! is planned in `smr-planning`.
 
-use smr_keyspace::OBJECTS;
-use smr_model::{Kind, Meta, ObjectKey, Owner};
-use smr_wire::{DeleteResponse, Object, ObjectList, ObjectQuery};
+pub(crate) mod apply;
+pub(crate) mod delete;
+pub(crate) mod documents;
+pub(crate) mod encryption;
+pub(crate) mod hazards;
+pub(crate) mod history;
+pub(crate) mod in_use;
+pub(crate) mod inventory;
+pub(crate) mod lookups;
+pub(crate) mod purge;
+pub(crate) mod queries;
+pub(crate) mod request;
+pub(crate) mod selector;
+pub(crate) mod templates;
+pub(crate) mod withheld;
 
-use crate::{Actor, Control, Error, Selector, documents::Documents, record::StoredRecord};
+use crate::Control;
+
+/// Applies, reads and deletes objects. [`Control::objects`] returns it.
+#[derive(Debug, Clone, Copy)]
+pub struct ObjectsHandle<'a> {
+    control: &'a Control,
+}
 
 impl Control {
-    /// Returns one object. Confidential values are masked unless `reveal` is set, which the
-    /// frontend must authorize.
-    pub async fn get(&self, key: &ObjectKey, reveal: bool) -> Result<Object, Error> {
-        self.barrier().await?;
-        let path = OBJECTS.key(key);
-        let kv = self.raw_row(&path)?.ok_or_else(|| Error::NoObject { key: key.clone() })?;
-        let disclosure = self.disclosure(reveal);
-        let record = StoredRecord::decode(&kv)?;
-        let mut object = record.into_object(key.clone(), &kv, &self.inner.data_key, disclosure)?;
-        object.service_addresses = self.service_addresses_of(key)?;
-        Ok(object)
+    /// Returns the handle for applying, reading and deleting objects.
+    pub fn objects(&self) -> ObjectsHandle<'_> {
+        ObjectsHandle { control: self }
     }
-
-    /// Lists objects in key order. Confidential values are masked unless `reveal` is set, which the
-    /// frontend must authorize.
-    pub async fn list(&self, query: &ObjectQuery) -> Result<ObjectList, Error> {
-        let kind = kind_parameter(query.kind.as_deref())?;
-        let selector = Selector::parse(query.selector.as_deref().unwrap_or_default())?;
-        self.barrier().await?;
-        let group = query.group.as_deref();
-        let found = self.scan(OBJECTS.selecting(query.prefix.as_deref(), kind, group).query())?;
-        let disclosure = self.disclosure(query.reveal);
-        let mut items = Vec::with_capacity(found.kvs.len());
-        for kv in &found.kvs {
-            let Some(key) = OBJECTS.key_of(kv) else { continue };
-            if kind.is_some_and(|kind| kind != key.kind)
-                || group.is_some_and(|group| group != key.group)
-                || query.prefix.as_ref().is_some_and(|prefix| *prefix != key.prefix)
-            {
-                continue;
-            }
-            let mut record = StoredRecord::decode(kv)?;
-            if !selector.is_empty() && !selector.matches(&labels(&record)) {
-                continue;
-            }
-            if query.names {
-                record.drop_definition();
-            }
-            items.push(record.into_object(key, kv, &self.inner.data_key, disclosure)?);
-        }
-        Ok(ObjectList { revision: found.revision, stale: self.is_stale(), items })
-    }
-
-    /// Deletes one object.
-    pub async fn delete(
-        &self,
-        key: &ObjectKey,
-        owner: Option<&Owner>,
-        actor: &Actor,
-    ) -> Result<DeleteResponse, Error> {
-        let done = self.propose_delete(vec![key.clone()], owner, actor).await?;
-        if done.deleted.is_empty() {
-            return Err(Error::NoObject { key: key.clone() });
-        }
-        Ok(DeleteResponse { missing: Vec::new(), ..done.response() })
-    }
-
-    /// Deletes the objects named in YAML or JSON documents. The documents are parsed as by `apply`,
-    /// but only their keys are used. Volumes stay, because removing them would delete their data.
-    pub async fn remove(
-        &self,
-        body: &str,
-        source: &str,
-        actor: &Actor,
-    ) -> Result<DeleteResponse, Error> {
-        let Documents { definitions, .. } = Documents::read_encrypted(body, source)?;
-        let keys = definitions.iter().map(|definition| definition.key());
-        let (volumes, keys): (Vec<_>, _) = keys.partition(|key| key.kind == Kind::Volume);
-        let mut done = self.delete_all(self.with_pending_orphans(keys)?, None, actor).await?;
-
-        for key in volumes {
-            let exists = self.has_row(&OBJECTS.key(&key))?;
-            if exists { &mut done.kept } else { &mut done.missing }.push(key);
-        }
-        Ok(done)
-    }
-
-    /// Deletes objects; those that do not exist are listed as missing.
-    pub async fn delete_all(
-        &self,
-        keys: Vec<ObjectKey>,
-        owner: Option<&Owner>,
-        actor: &Actor,
-    ) -> Result<DeleteResponse, Error> {
-        let done = self.propose_delete(keys, owner, actor).await?;
-        Ok(done.response())
-    }
-}
-
-pub(crate) fn kind_parameter(text: Option<&str>) -> Result<Option<Kind>, Error> {
-    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
-    text.parse().map(Some).map_err(|_| Error::Parameter {
-        name: "kind",
-        value: text.to_owned(),
-        allowed: format!("one of {}", Kind::ALL.map(Kind::as_str).join(", ")),
-    })
-}
-
-fn labels(record: &StoredRecord) -> std::collections::BTreeMap<String, String> {
-    let meta = record.definition.get("meta").cloned();
-    meta.and_then(|meta| serde_json::from_value::<Meta>(meta).ok()).unwrap_or_default().labels
 }

@@ -1,93 +1,25 @@
-//! The names and object lists of Compose projects.
+//! What deploys objects together: Compose projects, their take-overs, and Git repositories.
 //!
-//! An apply sees only what is still in the file, so a service removed from a Compose file would
-//! keep running unnoticed. Each apply of a project therefore stores its list of objects for the
-//! next one to compare against.
+//! Here belongs what is asked of a project or a repository as a whole, apart from its apply.
 
-mod data;
-mod left_data;
-mod membership;
-mod names;
-mod releases;
+pub(crate) mod data;
+pub(crate) mod gitops;
+pub(crate) mod list;
+pub(crate) mod names;
+pub(crate) mod orphans;
+pub(crate) mod take_overs;
 
-use smr_keyspace::{
-    DIRECTORIES, OBJECTS, PAST_RELEASES, PROJECT_NAMES, PROJECTS, ProjectName, RELEASES,
-};
-use smr_model::Kind;
-use smr_wire::{DeleteResponse, ProjectView};
+use crate::Control;
 
-pub use self::data::ProjectData;
-pub(crate) use self::membership::StoredProjects;
-use crate::{Actor, Control, Error};
+/// Reads and changes what deploys objects together. [`Control::projects`] returns it.
+#[derive(Debug, Clone, Copy)]
+pub struct ProjectsHandle<'a> {
+    control: &'a Control,
+}
 
 impl Control {
-    /// Returns the Compose project that has a group, however it was deployed; it has no objects if there is none.
-    /// An object that was removed stays listed until the next apply.
-    pub fn project(&self, group: &str) -> Result<ProjectName, Error> {
-        let mut project = self.row(&PROJECT_NAMES.key(group))?.unwrap_or_default();
-        // Older versions wrote only this list.
-        project.objects.extend(self.row(&PROJECTS.key(group))?.unwrap_or_default());
-        if project.name.is_empty() {
-            group.clone_into(&mut project.name);
-        }
-        Ok(project)
-    }
-
-    /// Returns the keys of the rows that [`project`](Self::project) reads.
-    pub(crate) fn project_keys(group: &str) -> [String; 2] {
-        [PROJECT_NAMES.path(group), PROJECTS.path(group)]
-    }
-
-    /// Returns the project of this name with its existing objects and its releases.
-    pub async fn project_view(&self, name: &str) -> Result<ProjectView, Error> {
-        self.barrier().await?;
-        let group = smr_model::project_group(name);
-        let project = self.project(&group)?;
-
-        // The group names a project too, but `my_shop` is not the project `my-shop`.
-        let is_named = project.name == name || group == name;
-        let mut objects = Vec::new();
-        for key in project.objects.into_iter().filter(|_| is_named) {
-            if self.has_row(&OBJECTS.key(&key))? {
-                objects.push(key);
-            }
-        }
-        if objects.is_empty() {
-            return Err(Error::NoProject { name: name.to_owned() });
-        }
-
-        let past = self.scan(PAST_RELEASES.under(&group).query())?.kvs;
-        let mut releases: Vec<_> = PAST_RELEASES.readable(&past).map(|(_, it, _)| it).collect();
-        releases.extend(self.row(&RELEASES.key(&group))?);
-        releases.reverse();
-
-        Ok(ProjectView { name: project.name, group, objects, releases })
-    }
-
-    /// Deletes all objects of a project, whichever version of its file created them. Volumes stay,
-    /// unless `with_volumes`.
-    pub async fn remove_project(
-        &self,
-        name: &str,
-        with_volumes: bool,
-        actor: &Actor,
-    ) -> Result<DeleteResponse, Error> {
-        let ProjectView { name: own_name, group, mut objects, .. } =
-            self.project_view(name).await?;
-        if own_name != name {
-            let allowed = format!("`{own_name}`, which is the name of the project in that group");
-            return Err(Error::Parameter { name: "project", value: name.to_owned(), allowed });
-        }
-        objects.retain(|key| with_volumes || key.kind != Kind::Volume);
-
-        let removed = self.delete_all(objects, None, actor).await?;
-        if with_volumes {
-            self.write(vec![
-                DIRECTORIES.key(&group).delete(),
-                smr_keyspace::TAKE_OVERS.key(&group).delete(),
-            ])
-            .await?;
-        }
-        Ok(removed)
+    /// Returns the handle for Compose projects, take-overs and repositories.
+    pub fn projects(&self) -> ProjectsHandle<'_> {
+        ProjectsHandle { control: self }
     }
 }

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use smr_model::ReplicaKey;
+use smr_planning::Actor;
 use smr_wire::{
     Alert, AlertReceiver, AlertTest, ApiError, ApplyQuery, ApplyResponse, AuditEntry, AuditList,
     AuditQuery, ExecQuery, GitopsCommit, GitopsCommitted, Health, ImagePush, ImagePushPlan,
@@ -17,7 +18,7 @@ use smr_wire::{
 };
 use tokio::sync::mpsc;
 
-use crate::{Actor, log_lines::Lines};
+use crate::replicas::log_lines::Lines;
 
 /// The node's services outside the keyspace.
 #[derive(Clone)]

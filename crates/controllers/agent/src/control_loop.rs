@@ -254,7 +254,7 @@ impl ControlLoop {
 
     fn watch(&self) -> Reflector {
         Reflector::since(self.deps.control.store(), watch_range(), self.controller.revision())
-            .without(self.deps.control.withheld())
+            .without(self.deps.control.objects().withheld())
     }
 
     /// Catches the controller up to `revision` and lets it start planning. `None` means that the

@@ -86,7 +86,7 @@ impl Jobs {
     pub(crate) async fn reconcile_copies(&self) {
         let mut changes = self.control.reflector([COPIES.range(), JOB_RUNS.range()]);
         loop {
-            let recorded = self.control.data_plan().copied_sets();
+            let recorded = self.control.data().data_plan().copied_sets();
             let mut must_retry = recorded.is_err();
             let mut sets = recorded.unwrap_or_default();
             sets.extend(lock(&self.copies.with_state).iter().cloned());
@@ -113,9 +113,9 @@ impl Jobs {
         let mut mask = Mask::default();
         for member in copy.iter().flat_map(|it| &it.set.members) {
             if let Ok(Some(object)) =
-                self.control.generation(&member.key.object(), member.generation)
+                self.control.objects().generation(&member.key.object(), member.generation)
                 && let Ok(Ok(rendered)) =
-                    self.control.render_here(&object.into_runnable(), member.key.index)
+                    self.control.objects().render_here(&object.into_runnable(), member.key.index)
             {
                 mask.merge(&rendered.mask);
             }
@@ -124,13 +124,13 @@ impl Jobs {
     }
 
     async fn reconcile_copy(&self, first: &ReplicaKey) -> Result {
-        let is_receiving = || self.control.data_plan().is_receiving(first);
+        let is_receiving = || self.control.data().data_plan().is_receiving(first);
         // Check before locking: a receiver holds the lock while it pulls images.
         if is_receiving()? {
             return Ok(());
         }
         let _guard = self.copies.locks.take(first).await;
-        let unchecked = self.control.data_plan().unchecked_standby(first)?;
+        let unchecked = self.control.data().data_plan().unchecked_standby(first)?;
         if let Some(stored) = unchecked {
             let error = self
                 .verify(first, &stored.copy)
@@ -139,7 +139,7 @@ impl Jobs {
                 .map(|it| it.message(&self.mask_of_set(first)));
             self.try_store(|plan| plan.report_check(&stored, error.clone())).await?;
         }
-        let due = self.control.data_plan().due_copy(first)?;
+        let due = self.control.data().data_plan().due_copy(first)?;
         if let Some(stored) = due {
             self.take_over_or_delete(&stored).await?;
             self.try_store(|plan| plan.forget_copy(&stored)).await?;
@@ -148,11 +148,11 @@ impl Jobs {
         // One under a former name is removed by the task that has started it.
         if !is_receiving()?
             && lock(&self.copies.with_receiver).contains(first)
-            && !self.control.data_plan().has_renamed_copy(first)?
+            && !self.control.data().data_plan().has_renamed_copy(first)?
         {
             self.remove_receiver(first).await?;
         }
-        if self.control.data_plan().needs_copier_state(first)? {
+        if self.control.data().data_plan().needs_copier_state(first)? {
             lock(&self.copies.with_state).insert(first.clone());
         } else if lock(&self.copies.with_state).contains(first) {
             self.engine

@@ -97,7 +97,8 @@ impl<'a> Backups<'a> {
         let Spec::Containers(spec, _) = object.definition.spec else {
             return Err(Failure::NoBackup);
         };
-        let (target, _) = control.backup_target(&spec.backup_target().ok_or(Failure::NoBackup)?);
+        let (target, _) =
+            control.nodes().backup_target(&spec.backup_target().ok_or(Failure::NoBackup)?);
         let BackupTarget { spec: target, mut mask } = target.map_err(|why| {
             let note = ", or lacks `allowWorkers: true`, which a restricted worker needs";
             Failure::InvalidTarget(why + if control.is_restricted_worker() { note } else { "" })
@@ -116,7 +117,7 @@ impl<'a> Backups<'a> {
             origin,
             ..BackupSeries::default()
         };
-        let record = control.data_plan().series_of(replica)?.unwrap_or_else(first);
+        let record = control.data().data_plan().series_of(replica)?.unwrap_or_else(first);
         Ok(Self {
             work,
             settings: *spec.backup.ok_or(Failure::NoBackup)?,
@@ -136,7 +137,8 @@ impl<'a> Backups<'a> {
         let mut snapshots = listing.views();
 
         let own_until = self.own_backups_until()?;
-        let accepted = self.work.jobs.control.data_plan().accepted_doubts(self.work.replica)?;
+        let accepted =
+            self.work.jobs.control.data().data_plan().accepted_doubts(self.work.replica)?;
         let Series { replica, origin } = &self.series;
 
         for snapshot in
@@ -156,7 +158,7 @@ impl<'a> Backups<'a> {
 
     /// Returns the image that the replica runs. After a failed release, the definition has another one.
     fn replica_image(&self) -> String {
-        let status = self.work.jobs.control.assigned_status(self.work.replica);
+        let status = self.work.jobs.control.replicas().assigned_status(self.work.replica);
         status.ok().flatten().map(|status| status.image).unwrap_or_default()
     }
 

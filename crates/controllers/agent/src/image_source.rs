@@ -170,7 +170,7 @@ impl ImageSource {
     ) -> Result<(), ActionError> {
         let image = needed.image;
         let object = needed.replica.object();
-        if self.control.is_build(&object, image) {
+        if self.control.images().is_build(&object, image) {
             return self.copy_exactly(&object, image, progress).await.map_err(|why| ActionError {
                 kind: ActionErrorKind::ImageMissing,
                 code: ReasonCode::ImageMissing,
@@ -182,7 +182,7 @@ impl ImageSource {
             local_name(&*self.engine, image).await.map_err(|error| action_error(&error))?;
         // As on a single engine, a Docker client needs no login to run an image that is present.
         let is_from_docker = self.is_from_docker(needed.replica).await;
-        let tagged = self.control.tagged_image(image).unwrap_or_else(|error| {
+        let tagged = self.control.images().tagged_image(image).unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to read the push record of image `{image}`");
             None
         });
@@ -236,7 +236,7 @@ impl ImageSource {
     async fn credentials(&self, needed: &NeededImage<'_>) -> Option<RegistryAuth> {
         match &needed.auth {
             Some(auth) => Some(auth.clone()),
-            None => self.control.registry_auth(needed.image).await,
+            None => self.control.images().registry_auth(needed.image).await,
         }
     }
 
@@ -273,7 +273,7 @@ impl ImageSource {
         let object = self.control.object(&needed.replica.object()).await.ok().flatten();
         let declared = object.as_ref().map_or(&[][..], |it| declared_platforms(&it.definition));
         let emulated =
-            emulated_architectures(&self.control.node_architectures().unwrap_or_default());
+            emulated_architectures(&self.control.images().node_architectures().unwrap_or_default());
         let abilities =
             Abilities { machine: &machine, emulated: &emulated, declared_platforms: declared };
 

@@ -187,7 +187,7 @@ impl Jobs {
 
     /// Returns a run while this node may claim it.
     fn claimable(&self, key: &RunKey) -> Option<JobRun> {
-        self.control.data_plan().claimable_run(key).ok()?
+        self.control.data().data_plan().claimable_run(key).ok()?
     }
 }
 

@@ -19,7 +19,9 @@ pub(crate) async fn restore(
     id: &str,
 ) -> Result<(), ActionError> {
     let put_all = async {
-        for archive in control.kept_files(&replica.object()).map_err(|error| error.to_string())? {
+        for archive in
+            control.replicas().kept_files(&replica.object()).map_err(|error| error.to_string())?
+        {
             put(engine, id, archive).await?;
         }
         Ok(())

@@ -53,7 +53,7 @@ impl LocalReplicas {
 
     /// Returns the containers, oldest first, and whether more may follow.
     fn sources(&self, query: &LinesQuery) -> Result<(Vec<Source>, bool), smr_control::Error> {
-        let mut statuses = self.control.logged_replicas(query)?;
+        let mut statuses = self.control.replicas().logged_replicas(query)?;
         statuses.retain(|it| it.node_id == self.control.node_id());
 
         if query.containers == LogScope::Init {

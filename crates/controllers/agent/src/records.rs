@@ -14,7 +14,7 @@ pub(crate) struct Records(pub(crate) Control);
 /// Reads all keys that the controller needs and returns them with their revision.
 pub(crate) fn read_all(control: &Control) -> Result<(u64, Vec<KeyValue>), Error> {
     let (revision, mut rows) = list_together(&PREFIXES, |query| control.store().range(query))?;
-    control.withheld().borrow().remove_from(&mut rows);
+    control.objects().withheld().borrow().remove_from(&mut rows);
     Ok((revision, rows))
 }
 
@@ -44,7 +44,7 @@ impl smr_replicas::Records for Records {
     fn at_generation(&self, key: &ObjectKey, generation: u64) -> Option<DecryptedObject> {
         let read = || {
             let kv = self.0.raw_row(&HISTORY.key((key, generation)))?;
-            kv.map(|kv| self.0.decode_history(&kv)).transpose()
+            kv.map(|kv| self.0.objects().decode_history(&kv)).transpose()
         };
         let unreadable = |error: &Error| {
             tracing::error!(object = %key, generation, %error, "cannot read a previous definition of `{key}`");
@@ -56,7 +56,7 @@ impl smr_replicas::Records for Records {
         &self,
         object: &DecryptedObject,
     ) -> Result<BTreeMap<ObjectKey, Option<Definition>>, Reason> {
-        self.0.lookups_at(object).map_err(|error| {
+        self.0.objects().lookups_at(object).map_err(|error| {
             let (key, generation) = (object.key(), object.generation);
             let message = format!(
                 "cannot read the objects that `{key}` references at generation {generation}"

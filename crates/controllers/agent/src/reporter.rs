@@ -126,7 +126,7 @@ async fn store(
         let has_statuses = !report.put.is_empty() || !report.remove.is_empty();
         let mut delay = MIN_RETRY_DELAY;
         loop {
-            match control.report(report.clone()).await {
+            match control.replicas().report(report.clone()).await {
                 Ok(revision) => {
                     if has_statuses {
                         last = revision;

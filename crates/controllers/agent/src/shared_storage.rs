@@ -132,7 +132,7 @@ async fn pin(control: &Control, SoleWriter { key, shares, .. }: &SoleWriter) -> 
     // On a node that is marked as down, this may come after the replica has been reassigned.
     is_up_for_quorum(control).await
         && shares.iter().all(is_own)
-        && control.update_volumes(key, mark, false).await.is_ok()
+        && control.data().update_volumes(key, mark, false).await.is_ok()
 }
 
 /// Keeps the records of this node's volumes complete: releases their holds once the engine answers,
@@ -151,7 +151,7 @@ pub(crate) async fn complete_records(
     while quorum.wait_for(|it| *it == Quorum::Confirmed).await.is_ok()
         && engine_status.wait_for(|it| *it == EngineStatus::Ready).await.is_ok()
     {
-        for (key, known) in control.replica_volumes().unwrap_or_default() {
+        for (key, known) in control.data().replica_volumes().unwrap_or_default() {
             for volume in known.volumes.iter().filter(is_incomplete) {
                 // While this node is still marked as down, a failover is overdue and would follow at once.
                 if volume.facts.is_held
@@ -169,7 +169,7 @@ pub(crate) async fn complete_records(
                         .filter(|it| *it == volume)
                         .for_each(|it| it.facts = facts);
                 };
-                if let Err(error) = control.update_volumes(&key, update, false).await {
+                if let Err(error) = control.data().update_volumes(&key, update, false).await {
                     tracing::debug!(replica = %key, %error, "failed to update a volume's record, retrying");
                 }
             }
@@ -193,8 +193,10 @@ async fn examine(
         };
         let scope = found.map(|it| VolumeScope::classify(&it.driver, &it.options, it.is_global));
         facts.scope = Some(scope.unwrap_or(VolumeScope::Local));
-        facts.is_converted =
-            control.project(&key.group).is_ok_and(|it| it.objects.contains(&key.object()));
+        facts.is_converted = control
+            .projects()
+            .project(&key.group)
+            .is_ok_and(|it| it.objects.contains(&key.object()));
     }
     if facts.has_files == Some(false) {
         let container = engine.list().await?.into_iter().find(|it| {
@@ -224,7 +226,7 @@ pub(crate) async fn admit(
     let is_other = |it: &&LocatedVolume| it.node != volume.node && it.is_same(volume);
     let source = &volume.source;
     if volume.facts.has_files == Some(false) {
-        let all = control.replica_volumes().unwrap_or_default();
+        let all = control.data().replica_volumes().unwrap_or_default();
         let of_object = all.iter().filter(|(other, _)| other.object() == key.object());
         if of_object
             .flat_map(|(_, it)| &it.volumes)

@@ -129,7 +129,8 @@ pub(crate) async fn refuse_empty_start(
         return Ok(());
     }
     let Some(known) = control.row(&LOCATIONS.key(key)).map_err(unreadable)? else { return Ok(()) };
-    let Some(object) = control.object_at(&key.object(), generation).await.map_err(unreadable)?
+    let Some(object) =
+        control.objects().object_at(&key.object(), generation).await.map_err(unreadable)?
     else {
         return Ok(());
     };
@@ -220,8 +221,8 @@ async fn judge(
     time: Timestamp,
 ) -> Result<Option<Reason>, ActionError> {
     let decide = |plan: &mut Plan<'_>| plan.judge_start(key, source, contents.clone(), time);
-    let unstored = decide(&mut control.data_plan()).map_err(unreadable)?;
-    let stored = timeout(COMMIT_TIMEOUT, control.store_decision(source, decide)).await;
+    let unstored = decide(&mut control.data().data_plan()).map_err(unreadable)?;
+    let stored = timeout(COMMIT_TIMEOUT, control.data().store_decision(source, decide)).await;
     Ok(match (stored, unstored) {
         (Ok(Ok(StartVerdict::Refused(reason))), _) => Some(reason),
         (Ok(Ok(_)), _) | (_, StartVerdict::Allowed) => None,
@@ -232,8 +233,11 @@ async fn judge(
 /// A renamed replica claims its volumes only once it has a container. It gets none on lost data, but
 /// a failover or a restore needs the claim.
 async fn claim_lost(control: &Control, key: &ReplicaKey, mount: &Mount) -> Option<()> {
-    let holders =
-        control.data_plan().holders(control.node_id(), mount.source.trim_end_matches('/')).ok()?;
+    let holders = control
+        .data()
+        .data_plan()
+        .holders(control.node_id(), mount.source.trim_end_matches('/'))
+        .ok()?;
     let (holder, _) = holders.first().filter(|_| !mount.must_exist && !mount.read_only)?;
     let object = control.decode(&control.raw_row(&OBJECTS.key(key.object())).ok()??).ok()?;
     let is_wanted = |it: &LocatedVolume| {
@@ -244,7 +248,7 @@ async fn claim_lost(control: &Control, key: &ReplicaKey, mount: &Mount) -> Optio
     let volumes = control.row(&LOCATIONS.key(holder)).ok()??.volumes.into_iter();
     let claims: Vec<_> =
         volumes.filter(is_wanted).map(|volume| VolumeClaim { volume, movable: false }).collect();
-    control.claim_volumes(key, &claims).await.ok().map(drop)
+    control.data().claim_volumes(key, &claims).await.ok().map(drop)
 }
 
 fn unreadable(error: impl std::error::Error + 'static) -> ActionError {
@@ -288,7 +292,7 @@ pub(crate) async fn create_declared(
 
 /// Records that a volume of this node was deleted. If that fails, its replicas wait for it and say so.
 pub(crate) async fn report_deletion(control: &Control, name: &str, was_requested: bool) {
-    let holders = control.data_plan().holders(control.node_id(), name).unwrap_or_default();
+    let holders = control.data().data_plan().holders(control.node_id(), name).unwrap_or_default();
     let events: Vec<_> = holders
         .iter()
         .filter(|(replica, _)| {
@@ -304,9 +308,12 @@ pub(crate) async fn report_deletion(control: &Control, name: &str, was_requested
         })
         .collect();
     let stored = async {
-        control.store_decision(name, |plan| plan.volume_deleted(name, was_requested)).await?;
+        control
+            .data()
+            .store_decision(name, |plan| plan.volume_deleted(name, was_requested))
+            .await?;
         if !events.is_empty() {
-            control.report(Report { events, ..Report::default() }).await?;
+            control.replicas().report(Report { events, ..Report::default() }).await?;
         }
         Ok::<_, smr_control::Error>(())
     };

@@ -103,7 +103,11 @@ impl VolumeLister {
     async fn answer(&self, query: &VolumeQuery, is_search: bool) -> Result<(), String> {
         let found = self.list(query).await.map_err(|error| error_chain(&error))?;
         let is_response = is_search && !query.searched.is_empty();
-        self.control.put_node_volumes(found, is_response).await.map_err(|error| error_chain(&error))
+        self.control
+            .data()
+            .put_node_volumes(found, is_response)
+            .await
+            .map_err(|error| error_chain(&error))
     }
 
     async fn list(&self, query: &VolumeQuery) -> Result<NodeVolumes, Error> {
@@ -132,7 +136,7 @@ impl VolumeLister {
 
     /// Returns the anonymous volumes that definitions mount by their ids. The others would only fill the list.
     fn named_anonymous_volumes(&self, query: &VolumeQuery) -> BTreeSet<String> {
-        let recorded = self.control.replica_volumes().unwrap_or_default().into_values();
+        let recorded = self.control.data().replica_volumes().unwrap_or_default().into_values();
         let recorded = recorded.flat_map(|known| known.volumes).filter(|volume| {
             volume.kind == VolumeOrigin::Volume && volume.node == self.control.node_id()
         });

@@ -52,7 +52,7 @@ pub(crate) fn refuse_unprepared(
     of_image: &[String],
 ) -> Result<(), ActionError> {
     let Some(path) = of_image.first() else { return Ok(()) };
-    let Some(service) = control.service_to_prepare(&key.object()) else { return Ok(()) };
+    let Some(service) = control.projects().service_to_prepare(&key.object()) else { return Ok(()) };
 
     let message = format!(
         "the image of `{}/{}` declares the volume `{path}`, and what a step writes there would not reach the \
@@ -140,16 +140,18 @@ pub(crate) async fn claim(
     }
     let refused =
         |code: ReasonCode, message| ActionError { kind: ActionErrorKind::Refused, code, message };
-    control.claim_volumes(key, &claims).await.map(Outcome::Claimed).map_err(|error| match error {
-        ClaimError::Elsewhere { .. } => refused(ReasonCode::DataElsewhere, error.to_string()),
-        ClaimError::Reassigned => refused(ReasonCode::VolumeNotClaimed, error.to_string()),
-        ClaimError::Other(error) => refused(
-            ReasonCode::VolumeNotClaimed,
-            format!(
-                "failed to record that the replica's data is on this node: {}",
-                error_chain(&error)
+    control.data().claim_volumes(key, &claims).await.map(Outcome::Claimed).map_err(|error| {
+        match error {
+            ClaimError::Elsewhere { .. } => refused(ReasonCode::DataElsewhere, error.to_string()),
+            ClaimError::Reassigned => refused(ReasonCode::VolumeNotClaimed, error.to_string()),
+            ClaimError::Other(error) => refused(
+                ReasonCode::VolumeNotClaimed,
+                format!(
+                    "failed to record that the replica's data is on this node: {}",
+                    error_chain(&error)
+                ),
             ),
-        ),
+        }
     })
 }
 
@@ -181,7 +183,7 @@ pub(crate) async fn discard(
         known.volumes.iter_mut().filter(of_service).for_each(|it| *it = it.clone().detached());
     };
     let only_if_object_is_gone = true;
-    let released = control.update_volumes(key, release, only_if_object_is_gone).await;
+    let released = control.data().update_volumes(key, release, only_if_object_is_gone).await;
     if !released.map_err(|error| refused(error_chain(&error)))? {
         return Ok(Outcome::Done);
     }

@@ -49,7 +49,7 @@ async fn until_running(control: &Control, count: usize, generation: u64) {
     let mut changes = control.store().watch(own_range(), None).unwrap();
     let met = async {
         loop {
-            let (_, statuses) = control.statuses().await.unwrap();
+            let (_, statuses) = control.replicas().statuses().await.unwrap();
             let running = statuses
                 .iter()
                 .filter(|s| s.state == ReplicaState::Running && s.generation == generation)
@@ -110,7 +110,7 @@ async fn two_hundred_replicas_cost_a_bounded_number_of_visits() {
             .collect();
         let (seen, revision) = (visits.load(Ordering::Relaxed), control.revision());
         engine.take_calls();
-        control.apply(&documents.concat(), "load.yaml", false, &actor).await.unwrap();
+        control.objects().apply(&documents.concat(), "load.yaml", false, &actor).await.unwrap();
         assign::assign(&control, |_| 1).await;
         until_running(&control, COUNT, generation as u64 + 1).await;
         let mut calls: BTreeMap<String, usize> = BTreeMap::new();
@@ -139,7 +139,7 @@ async fn two_hundred_replicas_cost_a_bounded_number_of_visits() {
 async fn elsewhere(control: &Control, agent: &Agent, visits: &AtomicU64) {
     let actor = Actor { name: "kim".to_owned(), role: smr_pki::Role::Admin };
     let far = "kind: containers\nmeta: {group: back, name: far}\nspec: {image: web, tag: '1', replicas: 100}\n";
-    control.apply(far, "far.yaml", false, &actor).await.unwrap();
+    control.objects().apply(far, "far.yaml", false, &actor).await.unwrap();
     let assigned = assign::assign(control, |key| if key.name == "far" { 2 } else { 1 }).await;
     let mut settled = agent.settled();
     let taken_in = settled.wait_for(|revision| *revision >= assigned);
@@ -158,7 +158,7 @@ async fn elsewhere(control: &Control, agent: &Agent, visits: &AtomicU64) {
         control.store().txn(txn).await.unwrap();
     }
     let last = "kind: configuration\nmeta: {group: g, name: c}\nspec: {data: {k: v}}\n";
-    let done = control.apply(last, "last.yaml", false, &actor).await.unwrap();
+    let done = control.objects().apply(last, "last.yaml", false, &actor).await.unwrap();
     let taken_in = settled.wait_for(|revision| *revision >= done.revision);
     tokio::time::timeout(Duration::from_secs(60), taken_in).await.expect("in time").unwrap();
     let visits = visits.load(Ordering::Relaxed) - seen;

@@ -14,6 +14,7 @@ use smr_wire::{
 };
 use tokio::sync::{broadcast, watch};
 
+use crate::stored_receivers::{put_receiver, receiver_specs};
 use crate::{
     condition::ClusterView,
     deliver::deliver,
@@ -51,7 +52,7 @@ impl Alerting {
     /// without a delay.
     pub async fn problems(&self) -> Result<Vec<Alert>, Error> {
         let now = Timestamp::now();
-        let mut stored = self.control.stored_alerts()?;
+        let mut stored = self.control.events().stored_alerts()?;
         stored.items.retain(|alert| alert.ended.is_none());
 
         let mut view = ClusterView {
@@ -116,7 +117,7 @@ impl Alerting {
             return Err(ApiError::new(Code::BadRequest, message).hint(hint));
         }
 
-        let existed = self.control.with_stale_reads(false).put_receiver(name, &spec).await?;
+        let existed = put_receiver(&self.control.with_stale_reads(false), name, &spec).await?;
         Ok(ReceiverChanged {
             name: name.to_owned(),
             existed,
@@ -126,13 +127,13 @@ impl Alerting {
 
     /// Returns which failures none of the leader's receivers would be notified of.
     pub fn unnotified(&self, receivers: &[AlertReceiver]) -> Option<String> {
-        let members = self.control.members().unwrap_or_default();
+        let members = self.control.nodes().members().unwrap_or_default();
         receivers::unnotified(receivers, members.iter().filter(|member| !member.restricted).count())
     }
 
     /// Returns the receivers of this node's file and of the cluster.
     pub(crate) fn receivers(&self) -> Vec<Entry> {
-        let stored = self.control.receiver_specs().unwrap_or_else(|error| {
+        let stored = receiver_specs(&self.control).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the cluster's alert receivers");
             Vec::new()
         });
@@ -165,14 +166,14 @@ impl ClusterView {
     }
 
     pub(crate) async fn read(&mut self, control: &Control, now: Timestamp) -> Result<(), Error> {
-        self.replicas = control.replicas(&ReplicaQuery::default()).await?.items;
-        self.nodes = control.nodes().await?.items;
+        self.replicas = control.replicas().list(&ReplicaQuery::default()).await?.items;
+        self.nodes = control.nodes().list().await?.items;
         self.exposures = control.admin().exposures(now)?;
-        self.rollouts = control.rollouts().await?.1;
-        self.stopped = control.stopped_releases()?;
-        self.gitops = control.gitops(None).await?.items;
-        self.jobs = control.jobs().await?.items;
-        self.hazards = control.stored_hazards()?;
+        self.rollouts = control.releases().rollouts().await?.1;
+        self.stopped = control.releases().stopped_releases()?;
+        self.gitops = control.projects().gitops(None).await?.items;
+        self.jobs = control.data().jobs().await?.items;
+        self.hazards = control.objects().stored_hazards()?;
         (self.routes, self.unavailable) = smr_certificates::route_statuses(control, now).await?;
 
         let troubles = control.scan(TROUBLES.query())?.kvs;
@@ -184,11 +185,11 @@ impl ClusterView {
         // The release of a removed project is kept for a while.
         self.releases.retain(|group, _| self.replicas.iter().any(|it| it.key.group == *group));
 
-        match control.opened_ports() {
+        match control.projects().opened_ports() {
             Ok(ports) => self.opened_ports = ports,
             Err(error) => tracing::debug!(%error, "cannot read the records of take-overs"),
         }
-        match control.data_plan().data_problems() {
+        match control.data().data_plan().data_problems() {
             Ok(problems) => self.data = problems,
             // One damaged record must not silence all other alerts.
             Err(error) => tracing::debug!(%error, "cannot read the state of the volumes"),

@@ -87,7 +87,7 @@ struct Driver {
 
 impl Driver {
     fn open(alerting: Alerting, term: u64) -> Result<Self, Error> {
-        let persisted = alerting.control.stored_alerts()?;
+        let persisted = alerting.control.events().stored_alerts()?;
         let now = Timestamp::now();
 
         Ok(Self {

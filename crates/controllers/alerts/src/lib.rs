@@ -30,8 +30,10 @@ mod notifier;
 mod outcome;
 mod receivers;
 mod state;
+mod stored_receivers;
 mod troubles;
 mod webhook;
 
 pub use alerting::Alerting;
+pub use stored_receivers::receiver_specs;
 pub use troubles::{Observations, report_troubles};

@@ -54,7 +54,7 @@ fn statuses(
     let refusals: Vec<_> =
         problems.filter(|it| it.code == CertificateProblemCode::Refused).collect();
     if !refusals.is_empty() {
-        let (closed, members) = (closed_ports(control)?, control.members()?);
+        let (closed, members) = (closed_ports(control)?, control.nodes().members()?);
         let first = members.iter().find_map(|member| Some((&member.name, closed.get(&member.id)?)));
         if let Some((node, cause)) = first {
             for refusal in refusals {
@@ -92,8 +92,8 @@ async fn describe(
     for routes in sites.routes.chunk_by(|one, other| one.object == other.object) {
         let (group, name) = &routes[0].object;
         let query = ReplicaQuery { group: Some(group.clone()), name: Some(name.clone()) };
-        let replicas = local.replicas(&query).await?.items;
-        let maintenance = control.maintenance_message(group, name)?;
+        let replicas = local.replicas().list(&query).await?.items;
+        let maintenance = control.replicas().maintenance_message(group, name)?;
         let ports = |key: String| {
             replicas
                 .iter()

@@ -69,7 +69,8 @@ impl Gitops {
             return Err(ApiError::new(Code::BadRequest, "there are no definitions in the pack"));
         }
 
-        let mut request = ApplyRequest::parsed(Vec::new(), warnings).with_query(query)?;
+        let mut request =
+            smr_control::with_query(ApplyRequest::parsed(Vec::new(), warnings), query)?;
         request.compose.directories = directories;
         for sourced in wanted {
             let compose = &mut request.compose;
@@ -81,6 +82,6 @@ impl Gitops {
             }
             request.definitions.push(Arc::unwrap_or_clone(sourced.definition));
         }
-        Ok(control.apply_request(request, actor).await?)
+        Ok(control.objects().apply_request(request, actor).await?)
     }
 }

@@ -54,7 +54,7 @@ impl Gitops {
             return Err(ApiError::new(Code::Conflict, message).hint(hint));
         }
 
-        let known = control.gitops_status(group, name)?.unwrap_or_default().host_key;
+        let known = control.projects().gitops_status(group, name)?.unwrap_or_default().host_key;
         let limits = self.options.limits;
         let source =
             source(control, &spec, limits, &known).await.map_err(Failure::into_api_error)?;
@@ -105,7 +105,7 @@ impl Gitops {
 
         let committed = self.with_clone(&address, &revision, work).await;
         let (commit, file) = committed.map_err(Failure::into_api_error)?;
-        control.request_gitops(group, name, GitopsAction::Refresh, actor).await?;
+        control.projects().request_gitops(group, name, GitopsAction::Refresh, actor).await?;
         Ok(GitopsCommitted { commit, file })
     }
 }

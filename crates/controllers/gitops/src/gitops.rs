@@ -127,7 +127,7 @@ impl Gitops {
 
     /// Removes clones that no object refers to.
     pub(crate) async fn prune_clones(&self) -> Result<(), smr_control::Error> {
-        let objects = self.control().objects().await?.objects;
+        let objects = self.control().objects().snapshot().await?.objects;
         let used = objects.iter().filter_map(|object| match &object.definition.spec {
             Spec::Gitops(spec) => cache_dir_name(&object.key(), spec),
             _ => None,

@@ -38,7 +38,7 @@ impl Held {
         }
 
         // The leader removes these, so a slow release is no drift.
-        let pending = control.pending_orphans()?;
+        let pending = control.projects().pending_orphans()?;
         for object in
             objects.iter_mut().filter(|it| it.state == State::Extra && pending.contains(&it.key))
         {
@@ -50,7 +50,7 @@ impl Held {
             let stored = inventory.0.get(&object.key);
             if stored.is_some_and(|it| it.is_rolled_back && it.owner.as_ref() == Some(me))
                 && let Some(left) =
-                    control.rolled_back_generation(&wanted.definition, Some(me)).await?
+                    control.releases().rolled_back_generation(&wanted.definition, Some(me)).await?
             {
                 object.state = State::Drifted;
                 object.message = format!(
@@ -80,6 +80,6 @@ fn still_needed(
     let extra: Vec<ObjectKey> = extra.map(|it| it.key.clone()).collect();
     let is_mine =
         |key: &ObjectKey| inventory.0.get(key).is_some_and(|it| it.owner.as_ref() == Some(me));
-    let used = control.objects_in_use(&extra)?.into_iter();
+    let used = control.objects().objects_in_use(&extra)?.into_iter();
     Ok(used.filter(|(_, users)| users.iter().all(is_mine)).map(|(key, _)| key).collect())
 }

@@ -39,7 +39,7 @@ pub(crate) struct Inventory(pub(crate) BTreeMap<ObjectKey, ObjectMetadata>);
 
 impl Inventory {
     pub(crate) async fn read(control: &Control) -> Result<Self, Failure> {
-        let objects = control.objects().await?.objects;
+        let objects = control.objects().snapshot().await?.objects;
         let owners = objects.iter().map(|object| object.key());
         let owners: BTreeSet<ObjectKey> = owners.filter(|key| key.kind == Kind::Gitops).collect();
         let exists =

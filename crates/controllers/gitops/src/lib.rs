@@ -42,6 +42,7 @@ mod reconcile;
 mod schedule;
 mod signature_policy;
 mod source;
+mod stored;
 mod translation_drift;
 
 pub use gitops::{Gitops, Options};

@@ -192,15 +192,19 @@ impl Manifests {
         // when something else in its file changes.
         let mut has_changes = false;
         for it in changed.clone() {
-            has_changes |=
-                self.control.rolled_back_generation(&it.definition, None).await?.is_none();
+            has_changes |= self
+                .control
+                .releases()
+                .rolled_back_generation(&it.definition, None)
+                .await?
+                .is_none();
         }
         Ok(changed.filter(|_| has_changes).map(|it| (*it.definition).clone()).collect())
     }
 
     /// Applies as if through this node, so that replicas without placement rules run here.
     async fn store(&mut self, path: &Path, request: ApplyRequest) -> Result<(), Failure> {
-        let done = self.control.apply_request(request, &self.actor).await?;
+        let done = self.control.objects().apply_request(request, &self.actor).await?;
         tracing::info!(file = %path.display(), objects = done.results.len(), "manifest applied");
         for warning in done.warnings {
             self.log.warning(path, &warning.message);

@@ -42,7 +42,7 @@ impl PlanContext<'_> {
         } else {
             let owner = self.owner.cloned();
             let request = ApplyRequest { owner, dry_run: true, ..ApplyRequest::new(free) };
-            self.control.apply_request(request, self.actor).await?.results
+            self.control.objects().apply_request(request, self.actor).await?.results
         };
         let planned = planned.into_iter().map(|result| (result.key.clone(), result)).collect();
         Ok(compare(self.owner, wanted, stored, &planned))

@@ -63,8 +63,10 @@ impl LoadedDefinitions {
         };
         let affected = self.wanted.extract_if(.., is_affected);
         let mut definitions = affected.map(|it| Arc::unwrap_or_clone(it.definition)).collect();
-        self.data =
-            control.fit_to_data(&mut definitions, &self.directories, &|_| true, false).await?;
+        self.data = control
+            .projects()
+            .fit_to_data(&mut definitions, &self.directories, &|_| true, false)
+            .await?;
         self.warnings.append(&mut self.data.warnings);
         // All definitions of a project count as coming from its first file.
         let sourced = |it| SourcedDefinition { definition: Arc::new(it), ..first.clone() };
@@ -99,20 +101,20 @@ impl SubmoduleMount {
 /// A project without `name:` is named after its directory. Under another name it gets new volumes,
 /// and the sync would prune the services that have the data.
 async fn check_name(control: &Control, me: &Owner, new: &SourcedDefinition) -> Result<(), Failure> {
-    let owned = control.owned_by(me).await?;
+    let owned = crate::stored::owned_by(control, me).await?;
     let services = owned.iter().map(|it| &it.definition).filter(|it| it.kind() == Kind::Containers);
     let services: Vec<_> = services.collect();
     if services.iter().any(|it| it.meta.group == new.definition.meta.group) {
         return Ok(());
     }
-    let locations = control.replica_volumes()?;
+    let locations = control.data().replica_volumes()?;
     let has_data = |service: &&Definition| {
         mounts(service).iter().any(|it| it.kind == VolumeType::Volume)
             || locations.keys().any(|it| it.object() == service.key())
     };
     let Some(service) = services.into_iter().find(has_data) else { return Ok(()) };
     let group = &service.meta.group;
-    let old = control.project_in(group).await?.unwrap_or_else(|| group.clone());
+    let old = control.projects().project_in(group).await?.unwrap_or_else(|| group.clone());
     let SourcedDefinition { file, project, .. } = new;
     let message = format!(
         "{file}: the project `{old}` would be renamed to `{project}` after its directory, and start with empty volumes; \
@@ -127,7 +129,7 @@ pub(crate) async fn check_replacements(
     new_images: BTreeSet<String>,
     removed: &[ObjectKey],
 ) -> Result<(), Failure> {
-    let problem = control.missing_replacement(new_images, removed).await?;
+    let problem = control.images().missing_replacement(new_images, removed).await?;
     problem.map_or(Ok(()), |it| Err(Failure::definitions(ReasonCode::ImageMissing, it, Vec::new())))
 }
 

@@ -24,7 +24,7 @@ use crate::{
     plan::{PlanContext, check_owners},
     schedule::{is_due, next_poll, next_retry},
     source::is_pack,
-    translation_drift,
+    stored, translation_drift,
 };
 
 /// Number of syncs kept in the history.
@@ -68,10 +68,10 @@ impl Gitops {
     ) -> Result<Reconciled, Failure> {
         let control = self.control();
         let key = ObjectKey::new(Kind::Gitops, group, name);
-        let before = control.gitops_status(group, name)?;
+        let before = control.projects().gitops_status(group, name)?;
         let me = Owner { kind: Kind::Gitops, group: group.to_owned(), name: name.to_owned() };
         let Some(object) = control.object(&key).await? else {
-            let is_released = control.is_released(group, name)?;
+            let is_released = control.projects().is_released(group, name)?;
             if before.is_some() || is_released {
                 self.remove(term, &key, &me, is_released).await?;
             }
@@ -79,9 +79,9 @@ impl Gitops {
             return Ok(Reconciled { is_gone: true, ..Reconciled::default() });
         };
         let Spec::Gitops(spec) = object.definition.spec else { return Ok(Reconciled::default()) };
-        if control.is_released(group, name)? {
+        if control.projects().is_released(group, name)? {
             // The release marker belongs to a previous object with this name.
-            control.clear_release(term, group, name).await?;
+            control.projects().clear_release(term, group, name).await?;
         }
         let started = Instant::now();
         let before = before.unwrap_or_default();
@@ -91,7 +91,7 @@ impl Gitops {
             me,
             spec,
             generation: object.generation,
-            requests: control.gitops_requests(group, name)?,
+            requests: control.projects().gitops_requests(group, name)?,
             status: before.clone(),
             previous_status: before,
             key,
@@ -118,23 +118,26 @@ impl Gitops {
             tracing::info!(gitops = %key, "{key} was removed; its synced objects were kept");
             let text = "its synced objects were kept".to_owned();
             let events = vec![event(control, key, "deleted", text)];
-            control.report_gitops(term, key, None, events).await?;
+            control.projects().report_gitops(term, key, None, events).await?;
             // Clear the marker last, so that a new leader repeats an interrupted cleanup.
-            control.clear_release(term, &key.group, &key.name).await?;
+            control.projects().clear_release(term, &key.group, &key.name).await?;
             return Ok(self.prune_clones().await?);
         }
-        let owned = control.owned_by(me).await?;
+        let owned = stored::owned_by(control, me).await?;
         let is_removed = |object: &&Arc<smr_control::DecryptedObject>| {
             object.key().kind != Kind::Volume && !ObjectMetadata::from_object(object).is_protected
         };
         let keys: Vec<ObjectKey> = owned.iter().filter(is_removed).map(|it| it.key()).collect();
         let count = keys.len();
         if count > 0 {
-            control.delete_all(keys, Some(me), &actor(me)).await?;
+            control.objects().delete_all(keys, Some(me), &actor(me)).await?;
         }
         tracing::info!(gitops = %key, objects = count, "{key} was removed along with its synced objects");
         let text = format!("{count} objects were removed with it");
-        control.report_gitops(term, key, None, vec![event(control, key, "deleted", text)]).await?;
+        control
+            .projects()
+            .report_gitops(term, key, None, vec![event(control, key, "deleted", text)])
+            .await?;
         self.prune_clones().await?;
         Ok(())
     }
@@ -307,7 +310,7 @@ impl Round<'_> {
             in_sync: &in_sync,
         };
         let all: Vec<_> = wanted.iter().map(|it| &*it.definition).collect();
-        context.control.check_projects(&project_names(wanted), &all).await?;
+        context.control.projects().check_projects(&project_names(wanted), &all).await?;
         let mut inventory = Inventory::read(context.control).await?;
         let mut objects = context.plan(wanted, &inventory).await?;
         self.held = Held::mark(context.control, &self.me, wanted, &mut objects, &inventory).await?;
@@ -374,6 +377,7 @@ impl Round<'_> {
         let extra = self.status.objects.iter().filter(|it| it.state == GitopsObjectState::Extra);
         let extra: Vec<_> = extra.map(|it| it.key.clone()).collect();
         let new_images = control
+            .images()
             .images_of_new(wanted.iter().filter(|it| it.is_from_compose).map(|it| &*it.definition));
         crate::project_data::check_replacements(&control, new_images, &extra).await?;
 
@@ -389,7 +393,7 @@ impl Round<'_> {
         let definitions: Vec<_> = out_of_sync.iter().map(|it| (*it.definition).clone()).collect();
 
         // The notes have these first warnings already, with their positions and without decrypted values.
-        let remarks_on_files = Control::count_remarks(&definitions);
+        let remarks_on_files = smr_control::ObjectsHandle::count_remarks(&definitions);
         let request = ApplyRequest {
             unchanged: unchanged.iter().map(|it| Arc::clone(&it.definition)).collect(),
             compose: ComposeInput {
@@ -404,9 +408,10 @@ impl Round<'_> {
             is_requested: !requester.is_empty(),
             ..ApplyRequest::new(definitions)
         };
-        let applied = control.apply_request(request, &actor(&me)).await?;
+        let applied = control.objects().apply_request(request, &actor(&me)).await?;
 
-        let mut warnings = control.left_data_warnings(&extra, &applied)?;
+        let mut warnings =
+            control.projects().left_data_warnings(&extra, applied.results.iter(), &[])?;
         warnings.extend(applied.warnings.iter().skip(remarks_on_files).cloned());
         if !warnings.is_empty() {
             self.report_warnings(warnings).await?;
@@ -447,7 +452,7 @@ impl Round<'_> {
         };
         let text = format!("syncing {} ({})", commit.short(), commit.subject);
         let events = vec![event(control, key, "syncing", text)];
-        control.report_gitops(self.term, key, Some(&status), events).await?;
+        control.projects().report_gitops(self.term, key, Some(&status), events).await?;
         Ok(())
     }
 
@@ -460,8 +465,8 @@ impl Round<'_> {
         let (control, key) = (self.control(), &self.key);
         // The notes of the status would be gone with the next comparison.
         let events = warnings.into_iter().map(|it| event(control, key, "warning", it.message));
-        let status = control.gitops_status(&key.group, &key.name)?.unwrap_or_default();
-        control.report_gitops(self.term, key, Some(&status), events.collect()).await?;
+        let status = control.projects().gitops_status(&key.group, &key.name)?.unwrap_or_default();
+        control.projects().report_gitops(self.term, key, Some(&status), events.collect()).await?;
         Ok(())
     }
 
@@ -513,9 +518,12 @@ impl Round<'_> {
                 }
                 events.push(event(&control, &self.key, state.as_str(), text));
             }
-            control.report_gitops(self.term, &self.key, Some(&self.status), events).await?;
+            control
+                .projects()
+                .report_gitops(self.term, &self.key, Some(&self.status), events)
+                .await?;
         }
-        control.finish_gitops(self.term, &self.key, &self.requests).await?;
+        stored::finish_requests(&control, self.term, &self.key, &self.requests).await?;
 
         let references =
             [&self.spec.http_auth_ref, &self.spec.cert_key_ref, &self.spec.age_key_ref];

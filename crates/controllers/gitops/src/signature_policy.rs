@@ -16,7 +16,7 @@ impl Gitops {
     /// Returns the current combined policy of all nodes.
     pub(crate) async fn signature_policy(&self) -> Result<SignaturePolicy, Failure> {
         let control = self.control();
-        let others = control.nodes().await?.items.into_iter().map(|node| node.status);
+        let others = control.nodes().list().await?.items.into_iter().map(|node| node.status);
         let others = others.filter(|node| node.id != control.node_id());
         // This node's published status may predate its last start, so use its configuration.
         let own = (control.node_name().to_owned(), self.options.pack_keys.clone());

@@ -30,8 +30,8 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
             if known.settings(*id).moves_volumes {
                 recorded.remove(id);
                 let step = async {
-                    let duties = term.control().data_plan().duties_of_drain(*id)?;
-                    term.control().perform(duties).await
+                    let duties = term.control().data().data_plan().duties_of_drain(*id)?;
+                    term.control().data().perform(duties).await
                 };
                 if let Err(error) = step.await {
                     tracing::warn!(node.name = name, %error, "cannot move the volumes of a drained node, retrying");
@@ -86,7 +86,7 @@ fn remaining_if_drained(
         if remaining.contains(&replica) {
             continue;
         }
-        if !term.control().is_drained_from(&replica, id)? {
+        if !term.control().replicas().is_drained_from(&replica, id)? {
             return Ok(None);
         }
         assigned.remove(&replica);
@@ -100,6 +100,6 @@ async fn was_recorded(term: &Term, id: u64, name: &str) -> Result<bool, Controll
     let settings = term.control().raw_row(&NODE_SETTINGS.key(id))?;
     let since: Revision = settings.map_or(0, |kv| kv.mod_revision);
     let query = EventQuery { from: Some(since), ..EventQuery::default() };
-    let events = term.control().events(&query).await?.items;
+    let events = term.control().events().list(&query).await?.items;
     Ok(events.iter().any(|event| event.kind == DRAINED_EVENT && event.object.name == name))
 }

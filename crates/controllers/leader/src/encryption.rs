@@ -23,7 +23,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let mut migrated_for = None;
     loop {
-        let includes_files = term.control().older_node(Feature::SafeDefaults)?.is_none();
+        let includes_files = term.control().nodes().older_node(Feature::SafeDefaults)?.is_none();
         if migrated_for != Some(includes_files) {
             match migrate(&term).await {
                 Ok(()) => migrated_for = Some(includes_files),
@@ -42,9 +42,9 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
 }
 
 async fn migrate(term: &Term) -> Result<(), Error> {
-    let count = term.control().encrypt_variables(term.number).await?;
+    let count = term.control().objects().encrypt_variables(term.number).await?;
     if count > 0 {
         tracing::info!(count, "encrypted stored variables and files");
     }
-    term.control().remove_unmasked_messages().await
+    crate::remove_unmasked_messages(term.control()).await
 }

@@ -37,7 +37,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         }
         let keys: Vec<ObjectKey> =
             std::iter::from_fn(|| candidates.pop_first()).take(MAX_DELETIONS).collect();
-        let removals = keys.iter().map(|key| term.control().remove_if_done(key, &actor));
+        let removals = keys.iter().map(|key| term.control().replicas().remove_if_done(key, &actor));
         let mut has_failed = false;
         for (result, key) in join_all(removals).await.into_iter().zip(&keys) {
             match result {

@@ -36,7 +36,8 @@ async fn collect_garbage(term: &Term, nodes: &Nodes) -> Result<usize, Error> {
     let control = term.control();
     let read = |query: &_| term.store().range(query);
     // An unreadable status may be all that prevents a rerun.
-    let has_ended = |replica: &_, node| control.has_finished_on(replica, node).unwrap_or(true);
+    let has_ended =
+        |replica: &_, node| control.replicas().has_finished_on(replica, node).unwrap_or(true);
     let mut removals = garbage(nodes, Timestamp::now(), read, has_ended)?;
     let of_network = control.network().network_of_removed(&nodes.removed)?;
     removals.extend(of_network.into_iter().map(|(id, key)| Removal::of_node(id, &key)));

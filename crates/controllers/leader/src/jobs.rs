@@ -171,6 +171,6 @@ fn has_jobs(object: &KeyValue) -> bool {
 
 /// Brings the jobs of an object up to date. Returns when to look again, or `None` if it has none.
 async fn update(control: &Control, (group, name): &Service) -> Result<Option<Timestamp>, Error> {
-    let duties = control.data_plan().duties_of_object(group, name)?;
-    control.perform(duties).await
+    let duties = control.data().data_plan().duties_of_object(group, name)?;
+    control.data().perform(duties).await
 }

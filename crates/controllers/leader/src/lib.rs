@@ -29,8 +29,10 @@ mod rollbacks;
 mod service_addresses;
 mod settings;
 mod term;
+mod unmasked;
 
 pub use leader::Leader;
 pub use options::{Controller, Options};
 pub use probe::{PeerProbe, PingStatus, ProbeError};
 pub use settings::Settings;
+pub use unmasked::remove_unmasked_messages;

@@ -30,7 +30,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         }
 
         for group in std::mem::take(&mut groups) {
-            if let Err(error) = term.control().remove_orphans(&group).await {
+            if let Err(error) = term.control().projects().remove_orphans(&group).await {
                 tracing::warn!(group, %error, "failed to remove the orphans of a release, retrying");
                 groups.insert(group);
             }

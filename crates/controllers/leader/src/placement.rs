@@ -149,8 +149,13 @@ impl PlacementLoop {
     /// Loads the previous definitions that the controller is missing.
     async fn load_missing_generations(&mut self) {
         for (key, generation) in self.controller.missing_generations() {
-            let found =
-                self.term.control().object_at(&key, generation).await.inspect_err(|error| {
+            let found = self
+                .term
+                .control()
+                .objects()
+                .object_at(&key, generation)
+                .await
+                .inspect_err(|error| {
                     let error = error as &dyn std::error::Error;
                     tracing::warn!(%key, generation, error, "failed to read a previous definition");
                 });
@@ -166,7 +171,8 @@ impl PlacementLoop {
         if batch.is_empty() {
             return Ok(());
         }
-        let written = self.term.control().write_assignments(self.term.number, batch).await?;
+        let written =
+            self.term.control().replicas().write_assignments(self.term.number, batch).await?;
         for object in written.conflicts {
             tracing::debug!(?object, "write conflict, recomputing placement");
             self.controller.mark_dirty(object);

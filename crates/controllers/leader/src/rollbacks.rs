@@ -37,7 +37,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
             pending.entry(key).or_default();
         }
         for (key, is_logged) in std::mem::take(&mut pending) {
-            match term.control().store_automatic_rollback(&key).await {
+            match term.control().releases().store_automatic_rollback(&key).await {
                 Ok(()) => {}
                 Err(error) => {
                     if !is_logged {

@@ -77,7 +77,7 @@ impl Term {
     async fn record_event_of(&self, kind: &str, object: ObjectKey, message: String) {
         let report =
             Report { events: vec![self.event(kind, object, message)], ..Report::default() };
-        if let Err(error) = self.control().report(report).await {
+        if let Err(error) = self.control().replicas().report(report).await {
             tracing::warn!(%error, event = kind, "failed to record an event");
         }
     }

@@ -128,7 +128,7 @@ impl DrainBarrier {
         let workers = tokio::time::timeout(PEER_TIMEOUT, self.applied.wait_for_workers(revision));
         let (managers, workers) = tokio::join!(join_all(requests), workers);
 
-        let names = self.control.node_names().unwrap_or_default();
+        let names = self.control.nodes().node_names().unwrap_or_default();
         let name = |node: u64| names.get(&node).cloned().unwrap_or_else(|| node.to_string());
         let mut late: Vec<String> = managers.into_iter().flatten().map(name).collect();
         late.extend(workers.is_err().then(|| "a worker".to_owned()));
@@ -145,7 +145,7 @@ impl DrainBarrier {
 
     /// Returns the other managers that are not down. They answer for their workers.
     fn live_peers(&self) -> Result<Vec<u64>, smr_control::Error> {
-        let health = self.control.node_health()?;
+        let health = self.control.nodes().node_health()?;
         let members = self.peers.managers().into_iter();
         let up = |id: &u64| health.get(id).is_none_or(|health| health.state == Health::Ready);
         Ok(members.filter(|id| *id != self.control.node_id()).filter(up).collect())

@@ -79,7 +79,7 @@ fn options(context: &NetworkContext, listen: SocketAddr, full: bool) -> Options 
     let id = u64::from_str_radix(id.get(..15).unwrap_or_default(), 16).unwrap_or(1);
     let options = Options::new(listen, control.store().clone()).cluster_id(id).members(move || {
         let consensus = control.store().status();
-        let members = control.members().unwrap_or_default().into_iter();
+        let members = control.nodes().members().unwrap_or_default().into_iter();
         let info = |member: smr_model::Member| MemberInfo {
             id: member.id,
             name: member.name,
@@ -95,6 +95,6 @@ fn options(context: &NetworkContext, listen: SocketAddr, full: bool) -> Options 
         members.map(info).collect()
     });
     let control = context.control.clone();
-    let options = options.views_if(move || control.is_manager_or_edge());
+    let options = options.views_if(move || control.nodes().is_manager_or_edge());
     if full { options } else { options.read_only_views() }
 }

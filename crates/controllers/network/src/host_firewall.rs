@@ -171,9 +171,10 @@ pub(crate) async fn check_others(
     control: &Control,
     client: &NodeClientFactory,
 ) -> Result<RoutePortCheck, ApiError> {
-    let (health, reported) = (control.node_health()?, smr_certificates::closed_ports(control)?);
+    let (health, reported) =
+        (control.nodes().node_health()?, smr_certificates::closed_ports(control)?);
     let admits_all = check.admits_http && check.admits_https;
-    let mut others: Vec<u64> = control.members()?.iter().map(|member| member.id).collect();
+    let mut others: Vec<u64> = control.nodes().members()?.iter().map(|member| member.id).collect();
     others.retain(|node| {
         *node != control.node_id()
             && health.get(node).is_none_or(|it| it.state != Health::Down)

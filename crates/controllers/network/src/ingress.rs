@@ -73,8 +73,8 @@ impl Ingress {
         let (mut transit, mut unreachable) =
             (shared.watch_transit_path(), shared.unreachable_nodes());
         let mut exposures = Exposures::default();
-        let mut changes =
-            Reflector::for_cache::<Exposures>(control.store()).without(control.withheld());
+        let mut changes = Reflector::for_cache::<Exposures>(control.store())
+            .without(control.objects().withheld());
         let mut planner = Planner::new(control.node_id());
 
         let mut outages = Outages::default();
@@ -222,7 +222,9 @@ impl Ingress {
         }
         let control = self.context.control.clone();
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
-            if let Err(error) = control.report(Report { events, ..Report::default() }).await {
+            if let Err(error) =
+                control.replicas().report(Report { events, ..Report::default() }).await
+            {
                 tracing::warn!(%error, "cannot record a problem of a port or route");
             }
         }));

@@ -106,7 +106,7 @@ fn report(context: &NetworkContext, paths: &Paths) {
     narrow.sort_by_key(|(size, node, _)| (*size, *node));
 
     let describe = |(size, node, probe): (u16, u64, &PathProbe)| {
-        let member = context.control.find_member(&node.to_string());
+        let member = context.control.nodes().find_member(&node.to_string());
         let name = member.map_or_else(|_| node.to_string(), |member| member.name);
         // If none of the usual sizes arrives, the right one is unknown.
         let setting = if size > MINIMUM_MTU / 2 {

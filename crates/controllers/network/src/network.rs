@@ -216,7 +216,7 @@ impl Network {
     /// Fails the health checks of load balancers, and waits until they have noticed. The only node
     /// of a cluster does not: its clients are better off waiting for the next process.
     pub async fn leave_load_balancers(&self) {
-        let is_alone = self.control.members().is_ok_and(|members| members.len() == 1);
+        let is_alone = self.control.nodes().members().is_ok_and(|members| members.len() == 1);
         if let Some(proxy) = self.applied.proxy.get().filter(|_| !is_alone) {
             proxy.leave_load_balancers().await;
         }

@@ -83,7 +83,7 @@ impl IsolatedNetworks {
         let Some(node_subnet) = self.context.shared.node_subnet() else { return false };
         let control = self.context.control.clone();
         let me = control.node_id();
-        if control.is_removed(me) {
+        if control.nodes().is_removed(me) {
             return false;
         }
         let (state, networks) =
@@ -135,7 +135,7 @@ impl IsolatedNetworks {
     }
 
     fn service_blocks(&self, state: &NetworkState) -> BTreeSet<(String, IpNet)> {
-        let services = self.context.control.service_addresses().unwrap_or_default();
+        let services = self.context.control.network().service_addresses().unwrap_or_default();
         state.config.as_ref().map(|config| blocks(config, &services)).unwrap_or_default()
     }
 
@@ -316,7 +316,7 @@ pub(crate) fn services(
 ) -> (Vec<NetworkService>, Vec<String>) {
     let routed = shared.routed_addresses().borrow().clone();
     let (mut found, mut by_problem) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
-    for ((group, name), record) in control.service_addresses().unwrap_or_default() {
+    for ((group, name), record) in control.network().service_addresses().unwrap_or_default() {
         let object = format!("{group}/{name}");
         found.extend(record.addresses.into_iter().map(|(network, address)| NetworkService {
             object: object.clone(),

@@ -383,21 +383,23 @@ impl Mesh {
     }
 
     async fn reconcile(&mut self) {
-        let (state, health) =
-            match (self.context.control.network().state(), self.context.control.node_health()) {
-                (Ok(state), Ok(health)) => (state, health),
-                (Err(error), _) | (_, Err(error)) => {
-                    tracing::warn!(%error, "the overlay cannot read the cluster state");
-                    return;
-                }
-            };
+        let (state, health) = match (
+            self.context.control.network().state(),
+            self.context.control.nodes().node_health(),
+        ) {
+            (Ok(state), Ok(health)) => (state, health),
+            (Err(error), _) | (_, Err(error)) => {
+                tracing::warn!(%error, "the overlay cannot read the cluster state");
+                return;
+            }
+        };
 
         let down: BTreeSet<u64> = health
             .iter()
             .filter(|(_, health)| health.state == Health::Down)
             .map(|(id, _)| *id)
             .collect();
-        let members = self.context.control.members().unwrap_or_default();
+        let members = self.context.control.nodes().members().unwrap_or_default();
         let restricted = members.iter().filter(|it| it.restricted).map(|it| it.id).collect();
 
         self.ensure_lease(&state).await;
@@ -532,7 +534,7 @@ impl Mesh {
         let is_held =
             state.leases.get(&self.node_subnet.subnet).and_then(smr_mesh::Lease::node) == Some(me);
         let changed = state.config.as_ref().filter(|config| **config != self.node_subnet.network);
-        if (is_held && changed.is_none()) || self.context.control.is_removed(me) {
+        if (is_held && changed.is_none()) || self.context.control.nodes().is_removed(me) {
             // An attempt that seemed to fail may have been committed after all.
             if std::mem::take(&mut self.needs_lease_retry) {
                 self.context.shared.set_problems("lease", Vec::new());

@@ -161,8 +161,8 @@ async fn check_all_nodes(
     to: &NetworkRange,
     client: &crate::NodeClientFactory,
 ) -> Result<Vec<NodeFit>, ApiError> {
-    let health = control.node_health()?;
-    let checks = control.members()?.into_iter().map(|member| {
+    let health = control.nodes().node_health()?;
+    let checks = control.nodes().members()?.into_iter().map(|member| {
         let is_down = health.get(&member.id).is_some_and(|it| it.state == Health::Down);
         let other = (member.id != control.node_id()).then(|| client(member.id));
         async move {

@@ -203,7 +203,7 @@ impl Rotation {
         };
         let mut change = stage.to_owned();
         if !change.is_empty() && !pending.behind.is_empty() {
-            let members = self.part.control.members().unwrap_or_default();
+            let members = self.part.control.nodes().members().unwrap_or_default();
             let names: Vec<String> = members
                 .into_iter()
                 .filter(|member| pending.behind.contains(&member.id))

@@ -358,6 +358,7 @@ impl NetworkShared {
             ..NetworkState::default()
         });
         let names: BTreeMap<u64, String> = control
+            .nodes()
             .members()
             .unwrap_or_default()
             .into_iter()

@@ -54,7 +54,7 @@ pub(crate) fn trace(
     let state = control.network().state()?;
     let plan = shared.plan();
     let names: BTreeMap<u64, String> =
-        control.members()?.into_iter().map(|member| (member.id, member.name)).collect();
+        control.nodes().members()?.into_iter().map(|member| (member.id, member.name)).collect();
     let peers = shared.peers(&names);
     let node_subnet = shared.node_subnet();
     let path = PathTracer {

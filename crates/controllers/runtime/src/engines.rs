@@ -56,7 +56,7 @@ pub struct NodeEngines {
 
 impl NodeEngines {
     fn node_name(&self, node: u64) -> String {
-        let member = self.control.member(node).ok().flatten();
+        let member = self.control.nodes().member(node).ok().flatten();
         member.map_or_else(|| node.to_string(), |member| member.name)
     }
 

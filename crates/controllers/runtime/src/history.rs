@@ -60,7 +60,7 @@ impl NodeHistory {
     /// Returns the names of the members by id.
     fn members(&self) -> Result<BTreeMap<u64, String>, ApiError> {
         let control = &self.others.control;
-        let others = control.members()?.into_iter().map(|it| (it.id, it.name));
+        let others = control.nodes().members()?.into_iter().map(|it| (it.id, it.name));
         Ok(others.chain([(control.node_id(), control.node_name().to_owned())]).collect())
     }
 

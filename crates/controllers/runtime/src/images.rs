@@ -91,7 +91,7 @@ impl PeerImages {
         query: &ImageQuery,
         with_workers: bool,
     ) -> Vec<(ImageHolder, Option<Vec<ImageOffer>>)> {
-        let mut members = self.control.members().unwrap_or_default();
+        let mut members = self.control.nodes().members().unwrap_or_default();
         members.retain(|member| with_workers || !member.restricted);
         let others = members.into_iter().filter(|member| member.id != self.control.node_id());
         let query_member = |member: smr_model::Member| async move {
@@ -182,7 +182,7 @@ impl Images for NodeImages {
         let own = own.map_err(|error| tracing::warn!(%error, "failed to list the engine's images"));
         let nodes = std::iter::once((name, own.ok()));
         let nodes = nodes.chain(others.into_iter().map(|(node, offers)| (node.name, offers)));
-        let pushed = self.control.pushed_images()?;
+        let pushed = self.control.images().pushed_images()?;
         Ok(stored(nodes.collect(), &pushed))
     }
 
@@ -200,7 +200,7 @@ impl Images for NodeImages {
 
         // Earlier versions released a build by its id, and another digest would restart its containers.
         let build = match &push.build {
-            Some(_) if self.control.is_released_build(&push.id)? => Some(push.id.clone()),
+            Some(_) if self.control.images().is_released_build(&push.id)? => Some(push.id.clone()),
             digest => digest.clone(),
         };
         let existing = self.find(&push.image, &push.id, build.as_deref()).await?;
@@ -208,9 +208,9 @@ impl Images for NodeImages {
             Some(_) => PresentLayers { lowest: push.layers.len(), blobs: Vec::new() },
             None => self.engine.layers_present(&push.layers).await.map_err(unavailable)?,
         };
-        let mut machines = self.control.node_architectures()?;
+        let mut machines = self.control.images().node_architectures()?;
         machines.insert(self.engine.info().await.map_err(unavailable)?.arch);
-        let previous = self.control.pushed_image(&push.image)?.map(|it| it.arch);
+        let previous = self.control.images().pushed_image(&push.image)?.map(|it| it.arch);
         Ok(ImagePushPlan {
             node: self.control.node_name().to_owned(),
             present: existing.is_some(),
@@ -272,9 +272,10 @@ impl Images for NodeImages {
         self.engine.tag_image(&id, &query.image).await.map_err(unavailable)?;
         let arch =
             self.engine.image_content(&id).await.map_err(unavailable)?.unwrap_or_default().arch;
-        let pushed = self.control.record_pushed_image(&query.image, &id, &arch, actor).await?;
+        let pushed =
+            self.control.images().record_pushed_image(&query.image, &id, &arch, actor).await?;
         tracing::info!(image = %query.image, digest = %id, by = %actor.name, "an image was pushed");
-        let outdated = self.control.outdated_by(&pushed).await?;
+        let outdated = self.control.images().outdated_by(&pushed).await?;
         Ok(ImagePushed {
             image: pushed.image,
             digest: pushed.digest,

@@ -36,7 +36,7 @@ impl OtherNodes {
             let reason = "it cannot reach into other nodes; use a manager".to_owned();
             return Err(smr_control::Error::NotAManager { reason }.into());
         }
-        let member = self.control.member(node)?;
+        let member = self.control.nodes().member(node)?;
         let name = member.as_ref().map_or_else(|| node.to_string(), |member| member.name.clone());
         let Some(member) = member.filter(|member| !member.api.is_empty()) else {
             let message = format!("the control API address of node `{name}` is unknown");

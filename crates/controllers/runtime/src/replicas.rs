@@ -46,14 +46,15 @@ impl ReplicaStreams for AllReplicas {
     ) -> Result<BoxStream<'static, Result<LogChunk, ApiError>>, ApiError> {
         let need = if query.previous { Need::Status } else { Need::Container };
         let control = &self.others.control;
-        let node = match control.logged_run(replica, query)?.and_then(|run| run.progress.node_id) {
-            // The replica may have moved since.
-            Some(id) if id != control.node_id() && !is_forwarded => {
-                Some(self.others.client(id).await?.0)
-            }
-            Some(_) => None,
-            None => self.node_of(replica, need, is_forwarded).await?,
-        };
+        let node =
+            match control.data().logged_run(replica, query)?.and_then(|run| run.progress.node_id) {
+                // The replica may have moved since.
+                Some(id) if id != control.node_id() && !is_forwarded => {
+                    Some(self.others.client(id).await?.0)
+                }
+                Some(_) => None,
+                None => self.node_of(replica, need, is_forwarded).await?,
+            };
         match node {
             Some(node) => logs(&node, replica, query).await,
             None => self.local.logs(replica, query, true).await,

@@ -50,7 +50,7 @@ impl RunningNode {
         let fail = |code, message: String| {
             Err(ApiError::new(code, message).hint("`smrctl cluster status` shows the voters"))
         };
-        let describe = |id: u64| match self.control.member(id) {
+        let describe = |id: u64| match self.control.nodes().member(id) {
             Ok(Some(member)) => format!("node `{}`", member.name),
             _ => format!("node `{id}`"),
         };
@@ -81,7 +81,7 @@ impl RunningNode {
         let (client, member) = self.others.client(leader).await?;
         // Send the name, because an ID could be mistaken for another node's numeric name.
         let to = match to {
-            Some(to) => self.control.member(to)?.map(|to| to.name),
+            Some(to) => self.control.nodes().member(to)?.map(|to| to.name),
             None => None,
         };
         match client.transfer(&TransferRequest { to }).await {

@@ -7,6 +7,7 @@ mod engine;
 mod leases;
 mod local_undos;
 mod planning;
+mod read_objects;
 mod runner;
 mod saved;
 
@@ -143,7 +144,7 @@ impl NodeTakeOvers {
         for name in
             self.local_undos.names().into_iter().filter(|name| !self.leases().contains(name))
         {
-            let stored = control.take_over(&name).map_err(|error| error.to_string())?;
+            let stored = control.projects().take_over(&name).map_err(|error| error.to_string())?;
             if stored
                 .is_none_or(|(record, _)| is_undone(&record) || record.runner != control.node_id())
             {
@@ -170,7 +171,9 @@ impl NodeTakeOvers {
     /// Returns an unfinished record if it is this node's to continue.
     fn abandoned(&self, name: &str) -> Result<Option<TakeOver>, Error> {
         let control = self.control();
-        let Some((record, _)) = control.take_over(name).ok().flatten() else { return Ok(None) };
+        let Some((record, _)) = control.projects().take_over(name).ok().flatten() else {
+            return Ok(None);
+        };
         // After a power cut, the node may have undone a take-over that the cluster knows as complete.
         let is_unfinished = if self.local_undos.contains(name) {
             !is_undone(&record)
@@ -182,7 +185,7 @@ impl NodeTakeOvers {
         }
 
         let managers: Vec<u64> =
-            control.members()?.iter().filter(|it| !it.restricted).map(|it| it.id).collect();
+            control.nodes().members()?.iter().filter(|it| !it.restricted).map(|it| it.id).collect();
         let runner = if managers.contains(&record.runner) {
             Some(&record.runner)
         } else {
@@ -204,6 +207,7 @@ impl NodeTakeOvers {
         let starting = tokio::spawn(async move {
             let revision = runner
                 .control
+                .projects()
                 .store_take_over(&runner.record, &|stored| !stored.phase.is_active())
                 .await?;
             Runner { revision, ..runner }.spawn(claim);
@@ -228,8 +232,8 @@ impl TakeOvers for NodeTakeOvers {
         control.barrier().await?;
 
         let source = query.source.as_deref().unwrap_or("<request>");
-        let mut apply = ApplyRequest::decode(&request.documents, source, &query)?;
-        let nodes = control.neighbours(false).await?;
+        let mut apply = smr_control::decode_apply(&request.documents, source, &query)?;
+        let nodes = control.nodes().neighbours(false).await?;
 
         let mut plan = match &request.swarm {
             Some(swarm) => planning::from_swarm(control, swarm, &apply, &nodes).await?,
@@ -237,7 +241,8 @@ impl TakeOvers for NodeTakeOvers {
                 let node = planning::find_project(control, &apply, &nodes, query.mounts_here)?;
 
                 // On the server itself, no broken link can come between the stop and the start.
-                let is_manager = control.member(node.node_id)?.is_some_and(|it| !it.restricted);
+                let is_manager =
+                    control.nodes().member(node.node_id)?.is_some_and(|it| !it.restricted);
                 if node.node_id != control.node_id()
                     && is_manager
                     && request.on_behalf_of.is_empty()
@@ -251,7 +256,8 @@ impl TakeOvers for NodeTakeOvers {
             }
         };
         // The plan would describe the half-moved containers of that take-over.
-        if control.take_over(&plan.record.name)?.is_some_and(|it| it.0.phase.is_active()) {
+        if control.projects().take_over(&plan.record.name)?.is_some_and(|it| it.0.phase.is_active())
+        {
             return Err(in_progress(&plan.record.name));
         }
         planning::add_cluster_facts(control, &apply, &mut plan)?;
@@ -264,7 +270,7 @@ impl TakeOvers for NodeTakeOvers {
         // Whatever the apply would refuse is found while the old containers still run.
         let taking_over = Some(TakingOver { record: Arc::new(record.clone()), revision: 0 });
         let preview = ApplyRequest { dry_run: true, taking_over, ..apply.clone() };
-        let warnings = control.apply_request(preview, &actor).await?.warnings;
+        let warnings = control.objects().apply_request(preview, &actor).await?.warnings;
 
         let view = TakeOverView { plan: lines, warnings, ..record.view() };
         if !query.dry_run {

@@ -153,7 +153,7 @@ impl UsageSampler {
 
     /// Returns the replicas that have a container on this node.
     async fn replicas(&self) -> Vec<ReplicaStatus> {
-        let found = self.control.replicas(&ReplicaQuery::default()).await;
+        let found = self.control.replicas().list(&ReplicaQuery::default()).await;
         let mut replicas = found.map(|list| list.items).unwrap_or_default();
         let node = self.control.node_id();
         replicas.retain(|status| status.node_id == node && !status.container_id.is_empty());
@@ -232,12 +232,12 @@ impl UsageSampler {
 impl ResourceUsage for UsageSampler {
     async fn usage(&self, query: &UsageQuery) -> Result<UsageList, ApiError> {
         let scope = Scope::parse(query.of.as_deref())?;
-        let mut nodes = self.control.nodes().await?.items;
+        let mut nodes = self.control.nodes().list().await?.items;
         nodes.retain(|node| !query.local || node.status.id == self.control.node_id());
         if let Scope::Workload(key) = &scope {
             let wanted =
                 ReplicaQuery { group: Some(key.group.clone()), name: Some(key.name.clone()) };
-            let holders = self.control.replicas(&wanted).await?.items;
+            let holders = self.control.replicas().list(&wanted).await?.items;
             nodes.retain(|node| holders.iter().any(|status| status.node_id == node.status.id));
         }
         let requests = nodes.iter().map(|node| self.node_usage(node, query, &scope));

@@ -172,7 +172,7 @@ impl smr_projection::Source for Keyspace {
         node: u64,
     ) -> Result<BTreeSet<String>, smr_projection::Error> {
         use smr_control::Error::{Damaged, Encryption};
-        match self.0.references_of(replica, generation, node) {
+        match self.0.nodes().references_of(replica, generation, node) {
             // The worker cannot read that object either, and leaves its containers alone.
             Err(Damaged { .. } | Encryption { .. }) => Ok(BTreeSet::new()),
             result => result.map_err(unavailable),

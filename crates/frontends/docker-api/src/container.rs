@@ -138,10 +138,10 @@ impl Container {
 impl DockerApi {
     /// Returns all containers of the cluster, from the local copy of the keyspace.
     pub(crate) async fn containers(&self) -> Result<Vec<Container>, Failure> {
-        let objects = self.control.objects().await?.objects;
+        let objects = self.control.objects().snapshot().await?.objects;
         let mut objects: HashMap<_, _> =
             objects.into_iter().map(|it| (it.key(), (it, false))).collect();
-        let (_, views) = self.control.replica_views(None, None)?;
+        let (_, views) = self.control.replicas().replica_views(None, None)?;
         let containers = views.into_iter().filter_map(|view| {
             let (object, has_replica) = objects.get_mut(&view.status.key.object())?;
             *has_replica = true;
@@ -157,7 +157,7 @@ impl DockerApi {
     fn containers_of(&self, object: Arc<DecryptedObject>) -> Result<Vec<Container>, Failure> {
         let key = object.key();
         let Some((group, name)) = service_of(&key) else { return Ok(Vec::new()) };
-        let (_, views) = self.control.replica_views(Some(group), Some(name))?;
+        let (_, views) = self.control.replicas().replica_views(Some(group), Some(name))?;
         if views.is_empty() {
             return Ok(Container::unassigned(object).into_iter().collect());
         }
@@ -207,7 +207,7 @@ impl DockerApi {
         {
             return Ok(container);
         }
-        if let Some(key) = self.control.object_with_container_name(reference)?
+        if let Some(key) = self.control.objects().object_with_container_name(reference)?
             && let Some(object) = self.control.object(&key).await?
             && let Some(container) = self.containers_of(Arc::new(object))?.pop()
         {
@@ -215,7 +215,7 @@ impl DockerApi {
         }
         // Decoding every status is slow in a large cluster, so look at the objects first.
         let mut named = Vec::new();
-        for object in self.control.objects().await?.objects {
+        for object in self.control.objects().snapshot().await?.objects {
             if may_be_named(&object, reference) {
                 named.extend(self.containers_of(object)?);
             }

@@ -82,7 +82,7 @@ impl Call {
         if !request.volumes.is_empty() {
             request.to_definition(&id, &generated_name(&id, 0), client_node)?;
             if let Some(name) = name
-                && let Some(holder) = self.control().object_with_container_name(name)?
+                && let Some(holder) = self.control().objects().object_with_container_name(name)?
             {
                 return Err(self.name_conflict(name, &holder).await);
             }
@@ -131,6 +131,7 @@ impl Call {
             attempt += 1;
             match self
                 .control()
+                .objects()
                 .apply_request(ApplyRequest::new(vec![definition]), &self.actor)
                 .await
             {
@@ -149,7 +150,7 @@ impl Call {
     /// write that timed out may still have taken effect.
     async fn discard(&self, id: &str, volumes: Vec<ObjectKey>) {
         for key in std::iter::once(container_key(id)).chain(volumes) {
-            match self.control().delete(&key, None, &self.actor).await {
+            match self.control().objects().delete(&key, None, &self.actor).await {
                 // Another container may have begun to use a volume.
                 Ok(_) | Err(Error::NoObject { .. } | Error::InUse { .. }) => {}
                 Err(error) => {
@@ -167,7 +168,7 @@ impl Call {
         // A replica cannot be removed or renamed like a container, so Docker's advice does not help.
         let deployment = match definition.and_then(smr_model::Deployment::from_definition) {
             _ if id.is_some() => None,
-            None => self.control().deployment(&holder.group).await.ok().flatten(),
+            None => self.control().projects().deployment(&holder.group).await.ok().flatten(),
             stack => stack,
         };
         let advice = deployment.map_or_else(
@@ -197,7 +198,7 @@ impl Call {
             let client_node = self.resolve_references(&mut request, name).await.ok()?;
             let definition = request.to_definition(id, &generated_name(id, 0), client_node).ok()?;
             let body = serde_json::to_string(&definition).ok()?;
-            let plan = self.control().plan(&body, "request", &self.actor).await.ok()?;
+            let plan = self.control().replicas().plan(&body, "request", &self.actor).await.ok()?;
             plan.replicas.into_iter().find(|replica| replica.key == definition.key())?.node_id
         };
         if let Some(node) = planned.await {

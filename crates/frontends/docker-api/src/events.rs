@@ -103,7 +103,7 @@ impl Subscription {
     /// the response: clients act as soon as they have its headers, and must see the resulting
     /// events.
     async fn connect(&mut self, past: &mut Vec<Event>) -> Result<(), Failure> {
-        let health = self.call.control().node_health()?;
+        let health = self.call.control().nodes().node_health()?;
         let mut nodes = self.members();
         nodes.retain(|node| health.get(node).is_none_or(|it| it.state != Health::Down));
         let range = (self.since.is_some() || self.until.is_some())
@@ -169,7 +169,7 @@ impl Subscription {
     }
 
     fn members(&self) -> BTreeSet<u64> {
-        let members = self.call.control().members().unwrap_or_default();
+        let members = self.call.control().nodes().members().unwrap_or_default();
         let ids = members.iter().map(|member| member.id).chain([self.call.control().node_id()]);
         ids.filter(|id| self.call.api.lists_node(*id)).collect()
     }

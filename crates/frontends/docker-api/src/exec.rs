@@ -91,7 +91,7 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
 async fn find(call: &Call) -> Result<Exec, Failure> {
     let unknown = || Failure::not_found(format!("No such exec instance: {}", call.name));
     let (id, node) = parse_exec_id(&call.name).ok_or_else(unknown)?;
-    if node != call.control().node_id() && call.control().member(node)?.is_none() {
+    if node != call.control().node_id() && call.control().nodes().member(node)?.is_none() {
         return Err(unknown());
     }
     let path = format!("/exec/{id}");

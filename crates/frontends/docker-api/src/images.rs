@@ -52,7 +52,8 @@ pub(crate) const ROUTES: &[Route] = &[
 
 async fn list(call: Call, _: RelayBody) -> Reply {
     let catalog = call.catalog(call.query.flag("all")).await?;
-    let nodes: Vec<_> = call.control().members()?.into_iter().map(|it| (it.id, it.name)).collect();
+    let nodes: Vec<_> =
+        call.control().nodes().members()?.into_iter().map(|it| (it.id, it.name)).collect();
     let rows = catalog.list(&call.query, call.version, &nodes, jiff::Timestamp::now())?;
     Ok(json(StatusCode::OK, &Value::Array(rows)))
 }
@@ -109,7 +110,7 @@ impl Call {
     }
 
     fn member_name(&self, node: u64) -> String {
-        let member = self.control().member(node).ok().flatten();
+        let member = self.control().nodes().member(node).ok().flatten();
         member.map_or_else(|| node.to_string(), |member| member.name)
     }
 }

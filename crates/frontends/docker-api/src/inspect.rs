@@ -59,7 +59,13 @@ impl Surroundings {
         Ok(Self {
             nodes: call.api.node_summaries()?,
             networks: call.api.networks().await?,
-            image_ids: call.control().tagged_images()?.into_values().map(|it| it.digest).collect(),
+            image_ids: call
+                .control()
+                .images()
+                .tagged_images()?
+                .into_values()
+                .map(|it| it.digest)
+                .collect(),
         })
     }
 

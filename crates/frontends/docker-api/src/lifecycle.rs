@@ -58,7 +58,8 @@ async fn start(call: Call, _: RelayBody) -> Reply {
     }
     let (key, mut follower) = (&container.status.key, call.follow(&container)?);
     let name = key.generated_name();
-    if !call.control().set_stopped(&key.group, &name, false, &call.actor).await?.changed {
+    if !call.control().replicas().set_stopped(&key.group, &name, false, &call.actor).await?.changed
+    {
         if container.status.state.is_inactive() {
             let message =
                 format!("{name} has run to its end; use `docker restart` to run it again");
@@ -79,7 +80,10 @@ async fn restart(call: Call, _: RelayBody) -> Reply {
         return call.start_same_container(&container, RunRequest::Restart(options), grace).await;
     }
     let (before, mut follower) = (&container.status, call.follow(&container)?);
-    call.control().restart(&before.key.group, &before.key.generated_name(), &call.actor).await?;
+    call.control()
+        .replicas()
+        .restart(&before.key.group, &before.key.generated_name(), &call.actor)
+        .await?;
     let is_new = |it: &ReplicaStatus| it.restart_token != before.restart_token && has_come_up(it);
     let status = follower.until(ACTION_TIMEOUT + grace, &is_new).await;
     status.map_err(|it| it.failure("restart", &container))?;
@@ -117,7 +121,10 @@ async fn kill(call: Call, _: RelayBody) -> Reply {
     let mut follower = call.follow(&container)?;
     if spec.keep_container && spec.restart != RestartPolicy::Never && ends_container(signal, spec) {
         // Disable restarts before sending the signal, or the node would restart the container.
-        call.control().request_run(&before.key, &RunRequest::NoRestart, &call.actor).await?;
+        call.control()
+            .replicas()
+            .request_run(&before.key, &RunRequest::NoRestart, &call.actor)
+            .await?;
         let knows = |it: &ReplicaStatus| it.run.iter().any(|run| run.is_last);
         let status = follower.until(REPORT_TIMEOUT, &knows).await;
         if status.map_err(|it| it.failure("kill", &container))?.state.is_inactive() {
@@ -169,7 +176,7 @@ impl Call {
     /// yet.
     fn is_starting(&self, container: &Container) -> Result<bool, Failure> {
         let (spec, status) = (container.spec(), &container.status);
-        let (state, _) = self.control().run_state(&status.key)?;
+        let (state, _) = self.control().replicas().run_state(&status.key)?;
         Ok(spec.keep_container && state.has_pending_start(spec.manual_start, status.run.as_ref()))
     }
 
@@ -188,8 +195,11 @@ impl Call {
     /// interrupted, and run again on the next node without its files.
     fn check_not_drained(&self, container: &Container) -> Result<(), Failure> {
         let (name, node) = (&container.name, &container.status.node);
-        let is_drained =
-            self.control().node_view(node).is_ok_and(|it| it.availability == Availability::Drain);
+        let is_drained = self
+            .control()
+            .nodes()
+            .node_view(node)
+            .is_ok_and(|it| it.availability == Availability::Drain);
         let is_at_rest = matches!(
             container.status.engine_state,
             Some(EngineState::Created | EngineState::Exited)
@@ -215,7 +225,7 @@ impl Call {
             return Err(loss.failure("start", container));
         }
         self.check_not_drained(container)?;
-        let state = self.control().request_run(key, &request, &self.actor).await?;
+        let state = self.control().replicas().request_run(key, &request, &self.actor).await?;
         let is_handled = |run: &RunStatus| run.starts >= Some(state.starts);
         if container.status.run.as_ref().is_some_and(is_handled) {
             return Ok(empty(StatusCode::NOT_MODIFIED));
@@ -246,11 +256,15 @@ impl Call {
         let mut follower = self.follow(container)?;
         let mut starts = None;
         if container.spec().keep_container {
-            let state =
-                self.control().request_run(key, &RunRequest::Stop(options), &self.actor).await?;
+            let state = self
+                .control()
+                .replicas()
+                .request_run(key, &RunRequest::Stop(options), &self.actor)
+                .await?;
             starts = Some(state.starts).filter(|starts| *starts > 0);
         } else {
             self.control()
+                .replicas()
                 .set_stopped(&key.group, &key.generated_name(), true, &self.actor)
                 .await?;
         }

@@ -142,7 +142,7 @@ impl DockerApi {
     /// and so gets nothing of the swarm.
     /// Tools such as Portainer's agent tell workers from managers by that.
     pub(crate) fn acts_as_worker(&self) -> bool {
-        let own = || self.control.member(self.control.node_id()).ok().flatten();
+        let own = || self.control.nodes().member(self.control.node_id()).ok().flatten();
         self.control.is_restricted_worker()
             || self.is_mounted && own().is_some_and(|it| it.role == NodeRole::Worker)
     }

@@ -103,7 +103,7 @@ impl Network {
 impl DockerApi {
     /// Returns all networks from the local copy, the predefined ones first.
     pub(crate) async fn networks(&self) -> Result<Vec<Network>, Failure> {
-        let objects = self.control.objects().await?.objects;
+        let objects = self.control.objects().snapshot().await?.objects;
         let (cluster, others): (Vec<Network>, Vec<Network>) = objects
             .iter()
             .filter_map(Network::from_object)
@@ -184,7 +184,7 @@ impl DockerApi {
     /// Returns the engine names of the networks that containers are on, running or not.
     async fn used_networks(&self) -> Result<BTreeSet<String>, Failure> {
         let mut used = BTreeSet::new();
-        for object in self.control.objects().await?.objects {
+        for object in self.control.objects().snapshot().await?.objects {
             if let Spec::Containers(spec, _) = &object.definition.spec {
                 used.extend(spec.networks.iter().map(|it| it.name.clone()));
                 used.insert(spec.network_mode.clone());
@@ -267,7 +267,12 @@ async fn create(call: Call, body: RelayBody) -> Reply {
     warnings.extend(unread);
     check_capacity(&overlay, &networks)?;
     let key = definition.key();
-    match call.control().apply_request(ApplyRequest::new(vec![definition]), &call.actor).await {
+    match call
+        .control()
+        .objects()
+        .apply_request(ApplyRequest::new(vec![definition]), &call.actor)
+        .await
+    {
         Ok(_) => {
             call.report_ignored(&key, &warnings).await;
             Ok(json(StatusCode::CREATED, &json!({ "Id": id, "Warning": warnings.join("; ") })))
@@ -319,7 +324,7 @@ async fn delete(call: &Call, network: &Network) -> Result<(), Failure> {
             "network {name} is defined by an object; use `smrctl remove {object}`"
         )));
     }
-    match call.control().delete(&key, None, &call.actor).await {
+    match call.control().objects().delete(&key, None, &call.actor).await {
         Ok(_) => Ok(()),
         Err(Error::NoObject { .. }) => Err(Failure::not_found(format!("network {name} not found"))),
         Err(Error::InUse { used }) => {

@@ -30,9 +30,9 @@ impl DockerApi {
     pub(crate) fn swarm_nodes(&self) -> Result<Vec<Node>, Failure> {
         let control = &self.control;
         let mut statuses = control.rows(&NODES)?;
-        let (mut health, leader) = (control.node_health()?, control.leader());
+        let (mut health, leader) = (control.nodes().node_health()?, control.nodes().leader());
         let mut nodes = Vec::new();
-        for id in control.members()?.into_iter().map(|member| member.id) {
+        for id in control.nodes().members()?.into_iter().map(|member| member.id) {
             // Read each record with its revision, which an update's `version` is checked against.
             let Some((member, joined)) = control.row_with_revision(&MEMBERS.key(id))? else {
                 continue;

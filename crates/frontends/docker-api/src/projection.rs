@@ -78,7 +78,7 @@ async fn mask_translated_logins(control: &Control, document: &mut Value) -> Resu
         return Ok(());
     }
 
-    let objects = control.objects().await?.objects;
+    let objects = control.objects().snapshot().await?.objects;
     let logins = objects.iter().filter_map(|object| match &object.definition.spec {
         Spec::Httpauth(login) => Some(login),
         _ => None,

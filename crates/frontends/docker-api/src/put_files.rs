@@ -41,9 +41,9 @@ pub(crate) async fn put_files(call: Call, body: RelayBody) -> Reply {
     // Copying files into a mount again would overwrite any later changes to them.
     let may_keep = !may_write_to(&mounts, call.query.text("path"), &bytes);
     let archive = KeptArchive { query: call.query.to_string(), bytes };
-    if !(may_keep && call.control().keep_files(&container.object, &archive).await?) {
+    if !(may_keep && call.control().replicas().keep_files(&container.object, &archive).await?) {
         let patch = json!({ "spec": { "reschedule": "never" } });
-        call.control().patch(&container.object.key(), &patch, false, &call.actor).await?;
+        call.control().objects().patch(&container.object.key(), &patch, false, &call.actor).await?;
     }
     Ok(response)
 }

@@ -99,7 +99,11 @@ async fn create(kind: Kind, call: Call, body: RelayBody) -> Reply {
         return Err(exists());
     }
     let key = definition.key();
-    match call.control().apply_request(ApplyRequest::at_revision(definition, 0), &call.actor).await
+    match call
+        .control()
+        .objects()
+        .apply_request(ApplyRequest::at_revision(definition, 0), &call.actor)
+        .await
     {
         Ok(_) => {
             call.report_ignored(&key, &warnings).await;
@@ -134,7 +138,7 @@ async fn update(kind: Kind, call: Call, body: RelayBody) -> Reply {
     }
     let request =
         ApplyRequest { deferred_users: services, ..ApplyRequest::at_revision(definition, version) };
-    match call.control().apply_request(request, &call.actor).await {
+    match call.control().objects().apply_request(request, &call.actor).await {
         Ok(_) => Ok(empty(StatusCode::OK)),
         Err(Error::Contended { .. }) => Err(Failure::out_of_sequence()),
         Err(error) => Err(error.into()),
@@ -150,7 +154,7 @@ async fn remove(kind: Kind, call: Call, _: RelayBody) -> Reply {
     if !users.is_empty() {
         return Err(secret::in_use(kind, &found.name, &users).into());
     }
-    match call.control().delete(&key, None, &call.actor).await {
+    match call.control().objects().delete(&key, None, &call.actor).await {
         Ok(_) => Ok(empty(StatusCode::NO_CONTENT)),
         Err(Error::NoObject { .. }) => {
             Err(Failure::not_found(format!("{} {} not found", noun(kind), call.name)))

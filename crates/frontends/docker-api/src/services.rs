@@ -71,13 +71,13 @@ impl Generations {
         let mut found =
             Self { rollout, restored: None, previous: None, is_scaled: false, unchanged_update };
         if running != stored.generation {
-            found.restored = control.object_at(&key, running).await?;
+            found.restored = control.objects().object_at(&key, running).await?;
             return Ok(found);
         }
         // The generation before an automatic rollback is the one that failed.
         let automatic = stored.lineage.rollback.filter(|it| it.cause == RollbackCause::Failure);
         for generation in (automatic.map_or(1, |it| it.generation)..stored.generation).rev() {
-            let Some(earlier) = control.object_at(&key, generation).await? else { break };
+            let Some(earlier) = control.objects().object_at(&key, generation).await? else { break };
             found.is_scaled |= generation + 1 == stored.generation
                 && earlier.inputs.changed_at == stored.inputs.changed_at
                 && service::is_equivalent(&earlier.definition, &stored.definition);
@@ -86,7 +86,7 @@ impl Generations {
                 let restored = note
                     .and_then(|it| it.strip_prefix(&format!("{}:", generation + 1))?.parse().ok());
                 found.previous = match restored {
-                    Some(restored) => control.object_at(&key, restored).await?,
+                    Some(restored) => control.objects().object_at(&key, restored).await?,
                     None => Some(earlier),
                 };
                 break;
@@ -130,7 +130,7 @@ fn replica_counts(
     let positions: BTreeMap<_, _> =
         services.iter().enumerate().map(|(at, it)| (it.object.key(), at)).collect();
     let mut counts = vec![ReplicaCounts::default(); services.len()];
-    for view in control.replica_views(None, None)?.1 {
+    for view in control.replicas().replica_views(None, None)?.1 {
         let status = &view.status;
         let Some(&at) = positions.get(&status.key.object()) else { continue };
         let object = &services[at].object;

@@ -71,7 +71,7 @@ impl DockerApi {
         if !self.control.admin().is_swarm_active()? {
             return Ok("inactive");
         }
-        Ok(match self.control.member(self.control.node_id())? {
+        Ok(match self.control.nodes().member(self.control.node_id())? {
             Some(own) if own.role == NodeRole::Voter => "active/manager",
             _ => "active/worker",
         })
@@ -79,7 +79,7 @@ impl DockerApi {
 
     /// Returns the `Swarm` field of `docker info`, or `None` if the swarm is inactive.
     pub(crate) fn swarm_info(&self) -> Result<Option<Value>, Failure> {
-        let members = self.control.members()?;
+        let members = self.control.nodes().members()?;
         let own = members.iter().find(|it| it.id == self.control.node_id());
         let info = |(swarm, own): (Swarm, _)| swarm.info(&self.host.settings, own, &members);
         Ok(self.swarm()?.zip(own).map(info))
@@ -105,7 +105,14 @@ impl DockerApi {
             cluster: self.control.cluster_id()?.unwrap_or_default(),
             // Clients omit a version of 0.
             version: version.max(1),
-            created: self.control.members()?.iter().map(|it| it.joined).min().unwrap_or_default(),
+            created: self
+                .control
+                .nodes()
+                .members()?
+                .iter()
+                .map(|it| it.joined)
+                .min()
+                .unwrap_or_default(),
             updated,
             spec: SwarmSpec { labels, task_history, snapshot_interval, force_rotate },
             tls: self.tls_info()?,

@@ -26,10 +26,11 @@ impl DockerApi {
     /// Returns the objects of a kind from the local copy. Omits `docker run` containers, which are
     /// not services.
     pub(crate) async fn swarm_objects(&self, kind: Kind) -> Result<Vec<SwarmObject>, Failure> {
-        let objects = self.control.objects().await?.objects.into_iter().filter(|object| {
-            let it = &object.definition;
-            it.kind() == kind && it.prefix == DEFAULT_PREFIX && docker_id(it).is_none()
-        });
+        let objects =
+            self.control.objects().snapshot().await?.objects.into_iter().filter(|object| {
+                let it = &object.definition;
+                it.kind() == kind && it.prefix == DEFAULT_PREFIX && docker_id(it).is_none()
+            });
         let identify = |object: Arc<DecryptedObject>| SwarmObject {
             id: identity::id(&object.definition, &object.uid),
             name: identity::name(&object.definition),
@@ -53,7 +54,7 @@ impl DockerApi {
             && let Some(stack) = spec["Labels"][identity::STACK_LABEL].as_str()
             && !stored.is_some_and(|it| identity::is_from_swarm_client(&it.definition))
             && let Some(project @ (Deployment::Applied(_) | Deployment::Synced(..))) =
-                self.control.deployment(stack).await?
+                self.control.projects().deployment(stack).await?
             && (project.name() == stack || definition.meta.group == stack)
         {
             return Err(Failure::conflict(format!("the name {stack} is taken: {project}")));
@@ -77,8 +78,8 @@ impl DockerApi {
                 && it.meta.group == key.group
                 && !identity::is_from_swarm_client(it)
         };
-        let objects = self.control.objects().await?.objects;
-        let cause = match self.control.deployment(&key.group).await? {
+        let objects = self.control.objects().snapshot().await?.objects;
+        let cause = match self.control.projects().deployment(&key.group).await? {
             Some(project @ (Deployment::Applied(_) | Deployment::Synced(..))) => {
                 project.to_string()
             }
@@ -100,7 +101,7 @@ impl DockerApi {
         let Some(wanted) = Deployment::from_request(request) else {
             return Failure::conflict(message);
         };
-        match self.control.deployment(wanted.name()).await {
+        match self.control.projects().deployment(wanted.name()).await {
             Ok(Some(other)) if other != wanted => Failure::conflict(format!("{message}: {other}")),
             _ => Failure::conflict(message),
         }
@@ -113,8 +114,9 @@ impl DockerApi {
         definition: &Definition,
         image_volumes: &[String],
     ) -> Result<Vec<String>, Failure> {
-        let mut warnings = self.control.port_warnings(definition).await?;
-        let pins = self.control.pin_warnings(std::slice::from_ref(definition), image_volumes)?;
+        let mut warnings = self.control.network().port_warnings(definition).await?;
+        let pins =
+            self.control.data().pin_warnings(std::slice::from_ref(definition), image_volumes)?;
         warnings.extend(pins.into_iter().map(|it| it.message));
         Ok(warnings)
     }

@@ -36,7 +36,7 @@ impl DockerApi {
         let control = &self.control;
         let mut members = control.rows(&MEMBERS)?;
         let mut settings = control.rows(&NODE_SETTINGS)?;
-        let mut health = control.node_health()?;
+        let mut health = control.nodes().node_health()?;
         let summary = |(id, mut status): (u64, NodeStatus)| {
             if let Some(member) = members.remove(&id) {
                 (status.name, status.peer) = (member.name, member.peer);

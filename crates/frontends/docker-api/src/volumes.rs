@@ -40,9 +40,13 @@ const ENGINE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 impl DockerApi {
     /// Returns all volumes by name, from the local copy.
     pub(crate) async fn volumes(&self) -> Result<BTreeMap<String, Volume>, Failure> {
-        let objects = self.control.objects().await?.objects;
+        let objects = self.control.objects().snapshot().await?.objects;
         let objects: Vec<_> = objects.iter().map(|it| (&it.definition, it.created)).collect();
-        Ok(collect(&objects, &self.control.replica_volumes()?, &self.control.node_volumes()?))
+        Ok(collect(
+            &objects,
+            &self.control.data().replica_volumes()?,
+            &self.control.data().node_volumes()?,
+        ))
     }
 
     async fn find_volume(&self, name: &str) -> Result<Volume, Failure> {
@@ -53,7 +57,7 @@ impl DockerApi {
 
     /// Returns the name of each member.
     fn member_names(&self) -> Result<BTreeMap<u64, String>, Failure> {
-        Ok(self.control.members()?.into_iter().map(|it| (it.id, it.name)).collect())
+        Ok(self.control.nodes().members()?.into_iter().map(|it| (it.id, it.name)).collect())
     }
 }
 
@@ -77,7 +81,12 @@ impl Call {
         if existing.object.is_some() || existing.defined_by.is_some() {
             return Ok(name);
         }
-        match self.control().apply_request(ApplyRequest::new(vec![definition]), &self.actor).await {
+        match self
+            .control()
+            .objects()
+            .apply_request(ApplyRequest::new(vec![definition]), &self.actor)
+            .await
+        {
             // The name is taken if another client has just created the volume.
             Ok(_) | Err(Error::NameTaken { .. }) => Ok(name),
             Err(error) => Err(error.into()),

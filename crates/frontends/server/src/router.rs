@@ -277,7 +277,7 @@ fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
         return Err(forbidden(&what, rules.route.access));
     }
     if let Some(control) = &rules.refused_by {
-        let managers = control.members()?.into_iter().filter(|it| !it.restricted).take(5);
+        let managers = control.nodes().members()?.into_iter().filter(|it| !it.restricted).take(5);
         let managers: Vec<String> =
             managers.map(|it| format!("`{}` at {}", it.name, it.api)).collect();
         let message =

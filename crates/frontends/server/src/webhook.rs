@@ -158,11 +158,15 @@ async fn receive(
         Some(Err(_)) | None => None,
     };
     let mut refreshed = Vec::new();
-    for view in state.control.gitops(None).await?.items {
+    for view in state.control.projects().gitops(None).await?.items {
         if urls.as_ref().is_none_or(|urls| urls.contains(&normalize_url(&view.repository))) {
             let (group, name) = (&view.key.group, &view.key.name);
             let actor = Actor::node("webhook");
-            state.control.request_gitops(group, name, GitopsAction::Refresh, &actor).await?;
+            state
+                .control
+                .projects()
+                .request_gitops(group, name, GitopsAction::Refresh, &actor)
+                .await?;
             refreshed.push(view.key.to_string());
         }
     }

@@ -35,7 +35,7 @@ async fn port(lab: &Lab, time: Duration) -> Telemetry {
     };
     let admin = Actor { name: "kim".to_owned(), role: Role::Admin };
     let text = format!("{}---\n{}", object("app"), object("other"));
-    lab.control.apply(&text, "test.yaml", false, &admin).await.unwrap();
+    lab.control.objects().apply(&text, "test.yaml", false, &admin).await.unwrap();
     let address = "127.0.0.1:0".parse().unwrap();
     start_webhook_with_timeout(address, SECRET, lab.control.clone(), time).await.unwrap()
 }

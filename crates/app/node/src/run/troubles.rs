@@ -21,7 +21,7 @@ pub(super) fn report(
     let watching = smr_runtime::watch_neighbours(Arc::clone(&workloads.engine), move |running| {
         network.set_neighbours(Neighbour::list(running));
 
-        let shadowed = objects.shadowed_names(running).unwrap_or_default();
+        let shadowed = objects.nodes().shadowed_names(running).unwrap_or_default();
         engine_troubles.send_replace([smr_takeover::second_writers(running), shadowed].concat());
     });
 

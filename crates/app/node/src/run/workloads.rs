@@ -43,7 +43,7 @@ impl Workloads {
             engine = engine.with_sockets(sockets);
         }
         let engine: Arc<dyn ContainerEngine> = Arc::new(engine);
-        control.set_registries(Arc::new(EngineRegistries {
+        control.images().set_registries(Arc::new(EngineRegistries {
             node: control.node_id(),
             engine: Arc::clone(&engine),
             peers: peer_network.peers.clone(),

@@ -124,7 +124,7 @@ async fn leave(base: &Config, control: &Control, force: bool, actor: &Actor) -> 
         if !force {
             bail!("{error}; use `--force` to leave anyway, then `docker node rm` on a manager");
         }
-    } else if control.members()?.len() == 1 {
+    } else if control.nodes().members()?.len() == 1 {
         return leave_as_last(base, control, actor).await;
     } else {
         // If this file exists, a removed node restarts as a single node, even after a crash here.
@@ -135,12 +135,12 @@ async fn leave(base: &Config, control: &Control, force: bool, actor: &Actor) -> 
 }
 
 async fn remove_self(control: &Control, actor: &Actor) -> anyhow::Result<()> {
-    if let Some(manager) = control.manager() {
+    if let Some(manager) = control.nodes().manager() {
         return Ok(manager.leave().await?);
     }
     let (admin, id, name) = (control.admin(), control.node_id(), control.node_name());
     admin.keep_swarm_active(actor, Timestamp::now()).await?;
-    let role = control.member(id)?.context("this node is not a member")?.role;
+    let role = control.nodes().member(id)?.context("this node is not a member")?.role;
     let set_role = async |role| {
         admin.patch_node(name, &NodePatch { role: Some(role), ..NodePatch::default() }, actor).await
     };
@@ -159,7 +159,7 @@ async fn remove_self(control: &Control, actor: &Actor) -> anyhow::Result<()> {
     loop {
         match admin.remove_node(name, true, actor, Timestamp::now(), None).await {
             Ok(_) => return Ok(()),
-            Err(_) if control.is_removed(id) => return Ok(()),
+            Err(_) if control.nodes().is_removed(id) => return Ok(()),
             // The other nodes reject a removed node immediately, so the response may be lost. This
             // node then shuts down, which drops this future.
             Err(_) if attempts.next().is_some() => tokio::time::sleep(REMOVAL_WAIT).await,
@@ -174,7 +174,7 @@ async fn remove_self(control: &Control, actor: &Actor) -> anyhow::Result<()> {
 /// Ends the swarm. As in Docker, this deletes only services, secrets, configs and stack networks. A
 /// node that has any other objects keeps its state.
 async fn leave_as_last(base: &Config, control: &Control, actor: &Actor) -> anyhow::Result<()> {
-    let snapshot = control.objects().await?;
+    let snapshot = control.objects().snapshot().await?;
     // Resetting the state creates a new CA, which would lock out these users.
     let has_users = !control.admin().users_with_certificates(Timestamp::now())?.is_empty();
     let (mut of_swarm, mut has_other) = (Vec::new(), has_users || !snapshot.unreadable.is_empty());
@@ -193,7 +193,7 @@ async fn leave_as_last(base: &Config, control: &Control, actor: &Actor) -> anyho
         return exchange::commit_single_node(base);
     }
     if !of_swarm.is_empty() {
-        control.delete_all(of_swarm, None, actor).await?;
+        control.objects().delete_all(of_swarm, None, actor).await?;
     }
     control.admin().end_swarm(actor, Timestamp::now()).await?;
     SwarmFile::update(&base.data.dir, &|file| file.addresses = None)

@@ -32,7 +32,9 @@ pub(crate) async fn keep_renewed(
         let has_changed = tokio::time::timeout(POLL_INTERVAL, changes.changed()).await.is_ok();
         if has_changed || !is_settled || is_due(&identity.credentials()) {
             let outcome = renew(&identity, &control, &peers, &local).await;
-            if let Some(error) = outcome.as_ref().err().filter(|_| control.leader().is_some()) {
+            if let Some(error) =
+                outcome.as_ref().err().filter(|_| control.nodes().leader().is_some())
+            {
                 tracing::warn!(
                     error = format!("{error:#}"),
                     "failed to renew certificates, retrying"

@@ -15,7 +15,8 @@ fn identity(image: &str) -> String {
 }
 
 fn allowed(control: &Control, worker: u64) -> Result<Vec<String>, ServiceError> {
-    let images = control.images_of_node(worker).map_err(|it| ServiceError(it.to_string()))?;
+    let images =
+        control.nodes().images_of_node(worker).map_err(|it| ServiceError(it.to_string()))?;
     Ok(images.into_iter().collect())
 }
 

@@ -46,7 +46,7 @@ pub enum Exposure {
 impl ClusterAdmin<'_> {
     /// Returns the exposures, from the local copy.
     pub fn exposures(self, now: Timestamp) -> Result<Vec<Exposure>, Error> {
-        let members = self.control.members()?;
+        let members = self.control.nodes().members()?;
         let mut exposures = Vec::new();
         for worker in members.iter().filter(|it| it.is_trusted_worker()) {
             let obstacle = self.obstacle(worker)?;
@@ -81,8 +81,8 @@ impl ClusterAdmin<'_> {
 
     /// Returns what keeps a trusted worker from being restricted now.
     pub(super) fn obstacle(self, worker: &Member) -> Result<Option<Obstacle>, Error> {
-        if self.control.settings()?.workers == WorkerTrust::Trusted
-            && let Some(node) = self.control.older_node(Feature::SafeDefaults)?
+        if self.control.nodes().settings()?.workers == WorkerTrust::Trusted
+            && let Some(node) = self.control.nodes().older_node(Feature::SafeDefaults)?
         {
             return Ok(Some(Obstacle::OlderMember(node)));
         }

@@ -10,17 +10,20 @@ use smr_keyspace::{NODE_SETTINGS, NODES};
 use smr_model::{
     Availability, DiskState, Health, Member, ObjectKey, copied_digest, full_image_name,
 };
+use smr_planning::{DecryptedObject, GenerationInputs};
 use smr_wire::{KeptImage, KeptImageList};
 use tokio::time::timeout;
 
-use super::REGISTRY_TIMEOUT;
 use crate::{
-    Control, DecryptedObject, Error,
-    generation_inputs::GenerationInputs,
-    pushed_images::{PushedImages, is_from_docker},
+    Error, ImagesHandle,
+    images::{
+        pushed::{PushedImages, is_from_docker},
+        resolve::REGISTRY_TIMEOUT,
+    },
 };
 
 const KEEPERS: usize = 2;
+
 /// How long a node has to say which images it has.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -79,21 +82,24 @@ fn digest_of(image: &str) -> &str {
     image.rsplit('@').next().unwrap_or(image)
 }
 
-impl Control {
+impl ImagesHandle<'_> {
     /// Returns the images that need keepers, from the local copy.
-    pub fn images_to_keep(&self) -> Result<Vec<ImageToKeep>, Error> {
+    pub fn images_to_keep(self) -> Result<Vec<ImageToKeep>, Error> {
         let (pushed, mut images) = (self.pushed_images()?, BTreeMap::new());
         // These are about to be restricted, and no node takes an image from them afterwards.
-        let workers = self.members()?.into_iter().filter(Member::is_trusted_worker);
+        let workers = self.control.nodes().members()?.into_iter().filter(Member::is_trusted_worker);
         let workers: BTreeSet<u64> = workers.map(|it| it.id).collect();
         let is_wanted: fn(&GenerationInputs) -> bool =
             if workers.is_empty() { |it| !it.images.is_empty() } else { |_| true };
-        for current in self.services_in(None, is_wanted)? {
+        for current in self.control.planner().services_in(None, is_wanted)? {
             let key = current.key();
-            let completed =
-                current.lineage.last_completed.and_then(|it| self.generation(&key, it).ok()?);
+            let completed = current
+                .lineage
+                .last_completed
+                .and_then(|it| self.control.objects().generation(&key, it).ok()?);
             // Agents record images in the history only.
-            let recorded = self.generation(&key, current.generation).ok().flatten();
+            let recorded =
+                self.control.objects().generation(&key, current.generation).ok().flatten();
             for object in completed.iter().chain(&recorded).chain([&current]) {
                 for image in shipped(object, &pushed).into_iter().chain(found_on(object, &workers))
                 {
@@ -107,9 +113,10 @@ impl Control {
         let mut candidates = Vec::new();
         for id in self.live_managers()?.difference(&workers).copied() {
             let is_drained = self
+                .control
                 .row(&NODE_SETTINGS.key(id))?
                 .is_some_and(|it| it.availability == Availability::Drain);
-            let status = self.row(&NODES.key(id))?.filter(|_| !is_drained);
+            let status = self.control.row(&NODES.key(id))?.filter(|_| !is_drained);
             candidates
                 .extend(status.map(|it| (id, it.disk.map(|it| it.state).unwrap_or_default())));
         }
@@ -122,9 +129,9 @@ impl Control {
     }
 
     /// Asks the keepers which of their images they have.
-    pub async fn kept_images(&self) -> Result<KeptImageList, Error> {
-        self.barrier().await?;
-        let (wanted, names) = (self.images_to_keep()?, self.node_names()?);
+    pub async fn kept_images(self) -> Result<KeptImageList, Error> {
+        self.control.barrier().await?;
+        let (wanted, names) = (self.images_to_keep()?, self.control.nodes().node_names()?);
         let images: Vec<_> = wanted.iter().map(|it| it.image.clone()).collect();
         let keepers = wanted.iter().flat_map(|it| it.keepers.clone()).collect();
         let mut present = self.digests_on(keepers, &images).await;
@@ -160,7 +167,7 @@ impl Control {
     }
 
     /// Returns whether an image that some node has is on none of its keepers yet.
-    pub async fn has_images_to_copy(&self) -> Result<bool, Error> {
+    pub async fn has_images_to_copy(self) -> Result<bool, Error> {
         let wanted = self.images_to_keep()?;
         if wanted.is_empty() {
             return Ok(false);
@@ -180,13 +187,14 @@ impl Control {
 
     /// Refuses a rollback that would wait for ever for an image.
     pub(crate) async fn check_restorable_images(
-        &self,
+        self,
         original: &DecryptedObject,
         current: &DecryptedObject,
     ) -> Result<(), Error> {
         let mut needed = shipped(original, &self.pushed_images()?);
         needed.retain(|image| current.inputs.images.values().all(|it| it != digest_of(image)));
-        let Some(registries) = self.inner.registries.get().filter(|_| !needed.is_empty()) else {
+        let Some(registries) = self.control.inner.registries.get().filter(|_| !needed.is_empty())
+        else {
             return Ok(());
         };
         let answers = self.digests_on(self.live_managers()?, &needed).await;
@@ -216,15 +224,16 @@ impl Control {
     }
 
     /// Other nodes take no image from a restricted worker.
-    fn live_managers(&self) -> Result<BTreeSet<u64>, Error> {
-        let health = self.node_health()?;
-        let managers = self.members()?.into_iter().filter(|it| !it.restricted).map(|it| it.id);
+    fn live_managers(self) -> Result<BTreeSet<u64>, Error> {
+        let health = self.control.nodes().node_health()?;
+        let managers =
+            self.control.nodes().members()?.into_iter().filter(|it| !it.restricted).map(|it| it.id);
         Ok(managers.filter(|id| health.get(id).is_none_or(|it| it.state != Health::Down)).collect())
     }
 
     /// Asks `nodes` which of these images they have.
-    async fn digests_on(&self, nodes: BTreeSet<u64>, images: &[String]) -> Digests {
-        let Some(registries) = self.inner.registries.get() else { return Digests::new() };
+    async fn digests_on(self, nodes: BTreeSet<u64>, images: &[String]) -> Digests {
+        let Some(registries) = self.control.inner.registries.get() else { return Digests::new() };
         let ask = async |id: u64| {
             let offers = timeout(LIST_TIMEOUT, registries.node_images(id, images.to_vec()));
             let digests = offers.await.ok()??.into_iter().flat_map(|offer| {

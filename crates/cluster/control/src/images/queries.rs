@@ -4,16 +4,18 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use smr_model::{ImageOffer, ObjectKey, RegistryAuth, full_image_name};
+use smr_planning::Resolved;
 use smr_wire::Warning;
 use tokio::{sync::Semaphore, time::timeout};
 
-use super::REGISTRY_TIMEOUT;
-use crate::{Control, Error, LookupFailure, Registries, digests::Resolved};
+use crate::{Error, ImagesHandle, LookupFailure, Registries, images::resolve::REGISTRY_TIMEOUT};
 
 /// Timeout for a query that only asks for platforms, which an apply can do without.
 const PLATFORMS_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Maximum number of such queries that one request has in progress.
 const MAX_PLATFORM_QUERIES: usize = 8;
+
 /// Timeout for a `HEAD`. A node may reach a registry only through its engine's proxy or mirror.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -21,7 +23,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(3);
 type Answer = (String, Vec<String>);
 
 /// A question to a registry about one image of an object.
-pub(super) struct Query {
+pub(crate) struct Query {
     pub(super) key: ObjectKey,
     pub(super) image: String,
     /// The reference to ask for.
@@ -33,15 +35,15 @@ pub(super) struct Query {
     pub(super) pinned: Option<Answer>,
 }
 
-impl Control {
+impl ImagesHandle<'_> {
     /// Sends the queries, equal ones only once, and adds the answers to `found`.
-    pub(super) async fn ask_registries(
-        &self,
+    pub(crate) async fn ask_registries(
+        self,
         queries: Vec<Query>,
         ignores_failures: bool,
         found: &mut BTreeMap<ObjectKey, Resolved>,
     ) -> Result<Vec<Warning>, Error> {
-        let Some(registries) = self.inner.registries.get() else { return Ok(Vec::new()) };
+        let Some(registries) = self.control.inner.registries.get() else { return Ok(Vec::new()) };
         let permits = &Semaphore::new(MAX_PLATFORM_QUERIES);
         let ask = |group: Vec<Query>| async move {
             let response = self.ask_registry(&**registries, &group, permits).await;
@@ -78,7 +80,7 @@ impl Control {
 
     /// Answers a group of equal queries.
     async fn ask_registry(
-        &self,
+        self,
         registries: &dyn Registries,
         group: &[Query],
         permits: &Semaphore,
@@ -111,13 +113,13 @@ impl Control {
 
     /// Fails unless each of the images was built or loaded on a node, so that no registry has a newer one.
     async fn require_local_images(
-        &self,
+        self,
         registries: &dyn Registries,
         failed: &[(Query, LookupFailure)],
     ) -> Result<(), Error> {
         let unpinned = failed.iter().filter(|(query, _)| query.pinned.is_none());
         let wanted: Vec<_> = unpinned.map(|(query, _)| query.image.clone()).collect();
-        let nodes = self.node_names()?.into_keys().filter(|_| !wanted.is_empty());
+        let nodes = self.control.nodes().node_names()?.into_keys().filter(|_| !wanted.is_empty());
         let ask = |node| timeout(REGISTRY_TIMEOUT, registries.node_images(node, wanted.clone()));
         let answers = join_all(nodes.map(ask)).await;
         let offers: Vec<_> = answers.into_iter().filter_map(|it| it.ok()?).flatten().collect();

@@ -3,7 +3,7 @@
 //! Agents write only history entries. Rewriting the object would change its revision, which clients
 //! use to detect concurrent changes.
 
-use std::{borrow::Cow, collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use jiff::Timestamp;
 use smr_keyspace::HISTORY;
@@ -11,20 +11,15 @@ use smr_model::{
     Definition, ImageOffer, ObjectKey, Spec, annotations::FORCE_LABEL, spec::PullPolicy,
 };
 use smr_placement::{ReplicaNode, TagImages};
+use smr_planning::{DecryptedObject, ReplicaView, Resolved, images};
 use smr_scheduler::platform_arch;
-use smr_state::KeyValue;
 use smr_wire::Warning;
 
-use crate::{
-    Control, DecryptedObject, Error, ReplicaView,
-    digests::{Resolved, images},
-    pushed_images::resolve_pushed,
-    record::StoredRecord,
-    runs::is_kept,
-};
+use crate::{Error, ImagesHandle, images::pushed::resolve_pushed, replicas::runs::is_kept};
 
 /// How long a restart waits for a node's list of images.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How long an apply waits for it, which needs it only for a warning.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -37,100 +32,55 @@ struct NodeImages {
     answers: BTreeMap<u64, Option<Vec<ImageOffer>>>,
 }
 
-impl DecryptedObject {
-    /// Returns the image references that neither contain a digest nor are pinned to one.
-    pub fn unpinned_tags(&self) -> Vec<String> {
-        let mut tags = images(&self.definition);
-        tags.retain(|it| !it.contains("sha256:") && !self.inputs.images.contains_key(it));
-        tags
-    }
-}
-
-impl Control {
+impl ImagesHandle<'_> {
     /// Changes the images that are recorded for `tag` at a generation, and returns them. Later
     /// generations that inherit the tag get them too. Writes nothing if nothing changes.
     pub async fn record_image(
-        &self,
+        self,
         key: &ObjectKey,
         generation: u64,
         tag: &str,
         change: impl Fn(&mut TagImages),
     ) -> Result<TagImages, Error> {
-        self.update_optimistically(&key.to_string(), async |tx| {
-            let kept = self.generations(key)?;
-            let (earlier, later) =
-                kept.split_at(kept.partition_point(|it| it.generation < generation));
-            let has_tag = |it: &&DecryptedObject| it.unpinned_tags().iter().any(|it| it == tag);
-            let recorded = |it: &DecryptedObject| it.inputs.recorded.0.get(tag).cloned();
-            let later: Vec<_> = later.iter().take_while(has_tag).collect();
-            let Some(first) = later.first() else { return Ok(TagImages::default()) };
-            // Generations that follow each other quickly may start their containers in any order.
-            let earlier = earlier.iter().rev().take_while(has_tag);
-            let mut nearest = [*first].into_iter().chain(earlier).chain(later.iter().copied());
-            let before = nearest.find_map(recorded).unwrap_or_default();
-            let mut after = before.clone();
-            change(&mut after);
+        self.control
+            .update_optimistically(&key.to_string(), async |tx| {
+                let kept = self.control.planner().generations(key)?;
+                let (earlier, later) =
+                    kept.split_at(kept.partition_point(|it| it.generation < generation));
+                let has_tag = |it: &&DecryptedObject| it.unpinned_tags().iter().any(|it| it == tag);
+                let recorded = |it: &DecryptedObject| it.inputs.recorded.0.get(tag).cloned();
+                let later: Vec<_> = later.iter().take_while(has_tag).collect();
+                let Some(first) = later.first() else { return Ok(TagImages::default()) };
+                // Generations that follow each other quickly may start their containers in any order.
+                let earlier = earlier.iter().rev().take_while(has_tag);
+                let mut nearest = [*first].into_iter().chain(earlier).chain(later.iter().copied());
+                let before = nearest.find_map(recorded).unwrap_or_default();
+                let mut after = before.clone();
+                change(&mut after);
 
-            let heirs = later.iter().take_while(|it| recorded(it).is_none_or(|it| it == before));
-            for object in heirs.filter(|it| recorded(it).unwrap_or_default() != after) {
-                let path = HISTORY.key((key, object.generation));
-                let seen = if self.has_row(&path)? { object.revision } else { 0 };
-                let mut object = (*object).clone();
-                object.inputs.recorded.0.insert(tag.to_owned(), after.clone());
-                tx.require(path.unchanged(seen));
-                tx.push(path.put_raw(object.encode(&self.inner.data_key)?));
-            }
-            let next = kept.last().map_or(0, |it| it.generation + 1);
-            tx.require(HISTORY.key((key, next)).unchanged(0));
-            Ok(after)
-        })
-        .await
-    }
-
-    /// Returns `object` with the recorded images that it inherits from `before`, the record that it
-    /// replaces.
-    pub(crate) fn with_recorded_images<'a>(
-        &self,
-        object: &'a DecryptedObject,
-        before: Option<&KeyValue>,
-    ) -> Result<Cow<'a, DecryptedObject>, Error> {
-        let Some(before) =
-            before.filter(|_| matches!(object.definition.spec, Spec::Containers(..)))
-        else {
-            return Ok(Cow::Borrowed(object));
-        };
-        let path = HISTORY.key((object.key(), StoredRecord::decode(before)?.generation));
-        let previous = StoredRecord::decode(self.raw_row(&path)?.as_ref().unwrap_or(before))?;
-        let mut next = object.clone();
-        let (inputs, previous) = (&mut next.inputs, previous.inputs);
-        inputs.recorded = inputs.recorded.following(&previous.recorded, object.unpinned_tags());
-        // Recorded images are not part of a container's hash, so only a restart replaces it.
-        if inputs.recorded.differs_from(&previous.recorded) && inputs.restart == previous.restart {
-            (inputs.restart, inputs.changed_at) = (object.generation, object.generation);
-        }
-        // Reverting an unfinished release keeps the containers that still run, so new ones need their image.
-        if let Ok(Some((rollout, _))) = self.stored_rollout(&object.key())
-            && !rollout.state.is_terminal()
-            && rollout.uid == object.uid
-            && let Some(kv) = self.raw_row(&HISTORY.key((object.key(), rollout.from)))?
-        {
-            let running = StoredRecord::decode(&kv)?.inputs;
-            let tags = object.unpinned_tags();
-            for (tag, images) in running.recorded.0 {
-                if tags.contains(&tag) && running.restart == inputs.restart {
-                    inputs.recorded.0.entry(tag).or_insert(images);
+                let heirs =
+                    later.iter().take_while(|it| recorded(it).is_none_or(|it| it == before));
+                for object in heirs.filter(|it| recorded(it).unwrap_or_default() != after) {
+                    let path = HISTORY.key((key, object.generation));
+                    let seen = if self.control.has_row(&path)? { object.revision } else { 0 };
+                    let mut object = (*object).clone();
+                    object.inputs.recorded.0.insert(tag.to_owned(), after.clone());
+                    tx.require(path.unchanged(seen));
+                    tx.push(path.put_raw(object.encode(self.control.cipher())?));
                 }
-            }
-        }
-        Ok(Cow::Owned(next))
+                let next = kept.last().map_or(0, |it| it.generation + 1);
+                tx.require(HISTORY.key((key, next)).unchanged(0));
+                Ok(after)
+            })
+            .await
     }
 
     /// Resolves the images that a restart adopts: pushed ones, and those rebuilt on a replica's node.
-    pub(crate) async fn resolve_for_restart(&self, key: &ObjectKey) -> Result<Resolved, Error> {
-        let stored = self.require_object(key).await?;
+    pub(crate) async fn resolve_for_restart(self, key: &ObjectKey) -> Result<Resolved, Error> {
+        let stored = self.control.releases().require_object(key).await?;
         // New code must not start without its migration, nor a migration without its code.
         if stored.definition.step_of().is_some()
-            || !self.stored_steps(&stored.definition)?.is_empty()
+            || !self.control.planner().stored_steps(&stored.definition)?.is_empty()
         {
             return Ok(Resolved::default());
         }
@@ -153,8 +103,8 @@ impl Control {
 
     /// Warns about rebuilt tags that `definitions` will not roll out. Swarm's forced update is its
     /// restart, so it adopts them in `found`. With `skips_unchanged`, only changes are looked at.
-    pub(super) async fn check_rebuilt_tags(
-        &self,
+    pub(crate) async fn check_rebuilt_tags(
+        self,
         definitions: &[Definition],
         skips_unchanged: bool,
         found: &mut BTreeMap<ObjectKey, Resolved>,
@@ -166,7 +116,7 @@ impl Control {
             let (key, Spec::Containers(spec, _)) = (definition.key(), &definition.spec) else {
                 continue;
             };
-            let Some(stored) = self.object(&key).await? else { continue };
+            let Some(stored) = self.control.object(&key).await? else { continue };
             let Spec::Containers(before, _) = &stored.definition.spec else { continue };
             let tags = images(definition);
             let is_inherited = images(&stored.definition).iter().any(|it| tags.contains(it));
@@ -195,7 +145,12 @@ impl Control {
                     }
                 };
                 let node = images.0.last().and_then(|it| it.node).unwrap_or_default();
-                let node = self.node_names()?.remove(&node).unwrap_or_else(|| node.to_string());
+                let node = self
+                    .control
+                    .nodes()
+                    .node_names()?
+                    .remove(&node)
+                    .unwrap_or_else(|| node.to_string());
                 let message = format!(
                     "{key}: keeps its image, although `{tag}` is now another image on node `{node}`; run `{command}"
                 );
@@ -206,15 +161,16 @@ impl Control {
     }
 
     /// Returns the tags that these objects run, except builds, and the images recorded for those tags.
-    fn unbuilt_images(&self, definitions: &[Definition]) -> Result<Vec<String>, Error> {
+    fn unbuilt_images(self, definitions: &[Definition]) -> Result<Vec<String>, Error> {
         let mut references = std::collections::BTreeSet::new();
         for key in definitions
             .iter()
             .filter(|it| matches!(it.spec, Spec::Containers(..)))
             .map(Definition::key)
         {
-            let Ok(Some(stored)) = self.stored_object(&key) else { continue };
-            let current = self.generation(&key, stored.generation)?.unwrap_or(stored);
+            let Ok(Some(stored)) = self.control.stored_object(&key) else { continue };
+            let current =
+                self.control.objects().generation(&key, stored.generation)?.unwrap_or(stored);
 
             for tag in images(&current.definition) {
                 if !tag.contains('@') && !current.inputs.built.contains_key(&tag) {
@@ -231,18 +187,25 @@ impl Control {
     /// Returns the tags of an object that were rebuilt on the nodes of its replicas, each with the
     /// images to record. Nodes that are not in `nodes` yet are asked for their images and added.
     async fn rebuilt_tags(
-        &self,
+        self,
         stored: &DecryptedObject,
         nodes: &mut NodeImages,
         limit: Duration,
     ) -> Result<BTreeMap<String, TagImages>, Error> {
         let (mut rebuilt, key) = (BTreeMap::new(), &stored.key());
-        let current = self.object_at(key, stored.generation).await?.filter(|it| !is_kept(it));
-        let (Some(registries), Some(current)) = (self.inner.registries.get(), current) else {
+        let current = self
+            .control
+            .objects()
+            .object_at(key, stored.generation)
+            .await?
+            .filter(|it| !is_kept(it));
+        let (Some(registries), Some(current)) = (self.control.inner.registries.get(), current)
+        else {
             return Ok(rebuilt);
         };
         let Spec::Containers(main, init) = &current.definition.spec else { return Ok(rebuilt) };
-        let (_, mut replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
+        let (_, mut replicas) =
+            self.control.replicas().replica_views(Some(&key.group), Some(&key.name))?;
         replicas.retain(|it| it.is_reported && !it.status.node_down);
         let mut new: Vec<u64> = replicas.iter().map(|it| it.status.node_id).collect();
         let NodeImages { wanted, answers: nodes } = nodes;
@@ -254,7 +217,7 @@ impl Control {
             (id, answer.await.ok().flatten())
         };
         nodes.extend(futures_util::future::join_all(new.into_iter().map(ask)).await);
-        let machines = self.node_machines()?;
+        let machines = self.control.planner().node_machines()?;
         let replicas = replicas.iter().filter_map(|ReplicaView { status, .. }| {
             let (node, image_id) = (status.node_id, status.container.image_id.as_str());
             let (arch, images) = (platform_arch(machines.get(&node)?), nodes.get(&node)?.as_ref()?);
@@ -280,7 +243,7 @@ impl Control {
             let find = |since| recorded.rebuilt(&tag, pinned.map(String::as_str), since, &replicas);
             // Most tags have not moved, and need no look at the history.
             if find(Timestamp::MIN).is_some() {
-                let kept = self.generations(key)?;
+                let kept = self.control.planner().generations(key)?;
                 let first = kept.iter().rev().take_while(has_same_image).last().unwrap_or(&current);
                 rebuilt.extend(find(first.updated).map(|images| (tag.clone(), images)));
             }

@@ -4,38 +4,34 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use smr_model::{Definition, Kind, ObjectKey, full_image_name};
+use smr_planning::images;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::REGISTRY_TIMEOUT;
-use crate::{Control, Error, digests::images};
+use crate::{Error, ImagesHandle, images::resolve::REGISTRY_TIMEOUT};
 
-impl Control {
+impl ImagesHandle<'_> {
     /// Returns the images of the services among `definitions` that do not exist yet.
     pub fn images_of_new<'d>(
-        &self,
+        self,
         definitions: impl IntoIterator<Item = &'d Definition>,
     ) -> BTreeSet<String> {
-        let services = definitions.into_iter().filter(|it| it.kind() == Kind::Containers);
-        services
-            .filter(|it| matches!(self.stored_object(&it.key()), Ok(None)))
-            .flat_map(images)
-            .collect()
+        self.control.planner().images_of_new(definitions)
     }
 
     /// Returns why the `removed` services should stay: neither a node nor a registry has one of the `new` images.
     pub async fn missing_replacement(
-        &self,
+        self,
         mut new: BTreeSet<String>,
         removed: &[ObjectKey],
     ) -> Result<Option<String>, Error> {
         let service = removed.iter().find(|it| it.kind == Kind::Containers);
-        let Some((service, registries)) = service.zip(self.inner.registries.get()) else {
+        let Some((service, registries)) = service.zip(self.control.inner.registries.get()) else {
             return Ok(None);
         };
-        for object in removed.iter().filter_map(|it| self.stored_object(it).ok()?) {
+        for object in removed.iter().filter_map(|it| self.control.stored_object(it).ok()?) {
             new.retain(|it| !images(&object.definition).contains(it));
         }
-        let nodes = self.node_names()?.into_keys().filter(|_| !new.is_empty());
+        let nodes = self.control.nodes().node_names()?.into_keys().filter(|_| !new.is_empty());
         let offers = join_all(nodes.map(|it| {
             timeout(REGISTRY_TIMEOUT, registries.node_images(it, Vec::from_iter(new.clone())))
         }))

@@ -8,11 +8,11 @@ use smr_keyspace::{
 };
 use smr_mesh::{Lease, rotation::AnnouncedKeys};
 use smr_model::Health;
+use smr_planning::Actor;
 use smr_state::{Revision, Txn};
 use smr_wire::{KeyRotation, KeyRotationRequest};
 
-use super::NetworkHandle;
-use crate::{Actor, ClusterError, Error};
+use crate::{ClusterError, Error, NetworkHandle};
 
 /// The keys that this node announces in its leases.
 #[derive(Debug, Clone)]
@@ -113,7 +113,7 @@ impl NetworkHandle<'_> {
 
     /// Returns the peers that have not applied this node's announcement at `revision`.
     pub fn pending_peers(self, revision: Revision) -> Result<PendingPeers, Error> {
-        let health = self.control.node_health()?;
+        let health = self.control.nodes().node_health()?;
         let state = self.state()?;
         let mut pending = PendingPeers::default();
         let mut seen = BTreeSet::new();
@@ -128,7 +128,7 @@ impl NetworkHandle<'_> {
             let is_down = health.get(&node).is_some_and(|it| it.state == Health::Down);
             if node == self.control.node_id()
                 || is_down
-                || self.control.is_removed(node)
+                || self.control.nodes().is_removed(node)
                 || !seen.insert(node)
             {
                 continue;
@@ -180,13 +180,14 @@ impl NetworkHandle<'_> {
             .collect();
         let mut members = Vec::new();
         if request.all {
-            members
-                .extend(self.control.members()?.into_iter().filter(|it| with_key.contains(&it.id)));
+            members.extend(
+                self.control.nodes().members()?.into_iter().filter(|it| with_key.contains(&it.id)),
+            );
         } else if request.nodes.is_empty() {
-            members.extend(self.control.member(self.control.node_id())?);
+            members.extend(self.control.nodes().member(self.control.node_id())?);
         }
         for node in &request.nodes {
-            let member = self.control.find_member(node)?;
+            let member = self.control.nodes().find_member(node)?;
             if !members.iter().any(|it| it.id == member.id) {
                 members.push(member);
             }
@@ -194,7 +195,7 @@ impl NetworkHandle<'_> {
         if let Some(member) = members.iter().find(|member| !with_key.contains(&member.id)) {
             return Err(ClusterError::NoKey { name: member.name.clone() }.into());
         }
-        let health = self.control.node_health()?;
+        let health = self.control.nodes().node_health()?;
         let mut response = KeyRotation::default();
         for member in members {
             let request = RotationRequest { by: actor.name.clone() };

@@ -4,13 +4,14 @@ use ipnet::Ipv4Net;
 use smr_keyspace::{MEMBERS, NETWORK_CONFIG, OBJECTS, SUBNETS};
 use smr_mesh::{ChangeRejected, FixedRange, NetworkConfig, RangeUsers, check_change};
 use smr_model::{Kind, Spec};
+use smr_planning::Actor;
 use smr_state::{Revision, Txn};
 
-use super::NetworkHandle;
-use crate::{Actor, ClusterError, Error};
+use crate::{ClusterError, Error, NetworkHandle};
 
 /// Group and name of the cluster network's object.
 const CLUSTER_NETWORK: (&str, &str) = ("internal", "cluster");
+
 /// Driver of networks that are part of the overlay.
 const OVERLAY_DRIVER: &str = "overlay";
 
@@ -59,8 +60,9 @@ impl NetworkHandle<'_> {
             Ok(moves) => (moves, Vec::new()),
             Err(rejection) => (Default::default(), rejection.reasons),
         };
-        let services = if found.services { self.control.service_addresses()?.len() } else { 0 };
-        let members = self.control.members()?.into_iter();
+        let services =
+            if found.services { self.control.network().service_addresses()?.len() } else { 0 };
+        let members = self.control.nodes().members()?.into_iter();
         let moves = members.filter(|it| found.nodes.contains(&it.id)).map(|it| it.name).collect();
         Ok(RangeChangePlan {
             current,
@@ -119,7 +121,7 @@ impl NetworkHandle<'_> {
     /// Describes the objects that have containers on the cluster network.
     async fn containers_on_cluster(self) -> Result<Vec<String>, Error> {
         let mut found = Vec::new();
-        for object in self.control.objects().await?.objects {
+        for object in self.control.objects().snapshot().await?.objects {
             let definition = &object.definition;
             let Spec::Containers(spec, _) = &definition.spec else { continue };
             let is_attached = spec
@@ -130,7 +132,7 @@ impl NetworkHandle<'_> {
                 continue;
             }
             let (group, name) = (&definition.meta.group, &definition.meta.name);
-            let (_, views) = self.control.replica_views(Some(group), Some(name))?;
+            let (_, views) = self.control.replicas().replica_views(Some(group), Some(name))?;
             let with_container = views.iter().filter(|view| !view.status.container_id.is_empty());
             match with_container.count() {
                 0 => {}
@@ -144,7 +146,7 @@ impl NetworkHandle<'_> {
     /// Returns the networks with an explicit address range.
     async fn fixed_networks(self) -> Result<Vec<FixedRange>, Error> {
         let mut found = Vec::new();
-        for object in self.control.objects().await?.objects {
+        for object in self.control.objects().snapshot().await?.objects {
             let definition = &object.definition;
             let Spec::Network(spec) = &definition.spec else { continue };
             let Ok(range) = spec.ipv4_address_pool.parse::<Ipv4Net>() else { continue };

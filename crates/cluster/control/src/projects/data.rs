@@ -1,235 +1,62 @@
-//! Keeps the services of Compose projects with their data. [`DeployedProject`] decides; this module
-//! reads what it needs, and records what each directory has become.
+//! Fits the services of Compose projects to their data, and removes a project with its volumes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use smr_compose::{DeployedProject, may_need_one_host};
-use smr_keyspace::{ASSIGNMENTS, DIRECTORIES, NODES, OBJECTS, TAKE_OVERS};
-use smr_model::{
-    Definition, DirectoryMount, ObjectKey, ProjectDirectories, ReplicaKey, ReplicaVolumes, Spec,
-    VolumeScope,
-};
-use smr_wire::{DeleteResponse, ErrorDetail, Warning};
+use smr_keyspace::{DIRECTORIES, TAKE_OVERS};
+use smr_model::{Definition, DirectoryMount, ObjectKey};
+use smr_planning::{Actor, ProjectData};
+use smr_wire::{ApplyResult, DeleteResponse, Warning};
 
-use super::left_data::check_added_replicas;
-use crate::{Actor, Control, Error, ObjectSnapshot, documents::Documents, take_overs::TakenOver};
+use crate::{Error, ProjectsHandle, objects::documents::Documents};
 
-/// The result of [`Control::fit_to_data`].
-#[derive(Debug, Clone, Default)]
-pub struct ProjectData {
-    /// The mounted directories by group.
-    pub(super) directories: BTreeMap<String, ProjectDirectories>,
-    /// The paths, as written, of those that become a new volume without any files.
-    starting_empty: BTreeSet<String>,
-    /// Where a service does not get what its file suggests.
-    pub warnings: Vec<Warning>,
-}
-
-impl ProjectData {
-    /// Says that directories start empty. On a server that has run the project with Compose, they have its data.
-    pub(crate) fn empty_start_warning(&self) -> Option<Warning> {
-        let paths: Vec<_> = self.starting_empty.iter().map(|path| format!("`{path}`")).collect();
-        let message = format!(
-            "a new volume starts empty for {}, and no directory of a server is used; to use one, apply the project on that server",
-            paths.join(", ")
-        );
-        (!paths.is_empty()).then_some(Warning { message })
+impl ProjectsHandle<'_> {
+    /// Returns a warning for each volume of the `left` services that those which an apply has created
+    /// cannot find, in case one of them is its successor. `unstored` are the definitions that it has yet to write.
+    pub fn left_data_warnings<'a>(
+        self,
+        left: &[ObjectKey],
+        results: impl Iterator<Item = &'a ApplyResult>,
+        unstored: &[Definition],
+    ) -> Result<Vec<Warning>, Error> {
+        Ok(self.control.planner().left_data_warnings(left, results, unstored)?)
     }
-}
 
-/// Returns the names of a project's volumes whose driver may provide them on several nodes.
-fn remote_volumes(project: &DeployedProject<'_>, definitions: &[Definition]) -> Vec<String> {
-    let mut volumes = project.volumes.clone();
-    for it in definitions.iter().filter(|it| it.meta.group == project.group) {
-        if let Spec::Volume(spec) = &it.spec {
-            volumes.insert(&it.meta.name, spec);
-        }
-    }
-    volumes.retain(|_, it| !smr_model::is_on_one_node(&it.driver, &it.driver_opts));
-    volumes.into_keys().map(str::to_owned).collect()
-}
-
-impl Control {
     /// Changes the Compose services among `definitions` so that they mount the data that their
     /// projects have, and share a node where they must. `is_moving_here` is `--here`.
     pub async fn fit_to_data(
-        &self,
+        self,
         definitions: &mut Vec<Definition>,
         mounts: &[DirectoryMount],
         is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
         is_moving_here: bool,
     ) -> Result<ProjectData, Error> {
-        self.barrier().await?;
-        let taken_over = self.taken_over(definitions, None)?;
-        self.plan_data(definitions, mounts, is_service, is_moving_here, &taken_over)
-    }
-
-    /// Like [`fit_to_data`](Self::fit_to_data), from the local copy as it is.
-    pub(crate) fn plan_data(
-        &self,
-        definitions: &mut Vec<Definition>,
-        mounts: &[DirectoryMount],
-        is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
-        is_moving_here: bool,
-        taken_over: &TakenOver,
-    ) -> Result<ProjectData, Error> {
-        let mut data =
-            self.fit_mounts(definitions, mounts, is_service, is_moving_here, taken_over)?;
-        data.warnings.extend(self.defend_own_names(definitions, is_service)?);
-        data.warnings.extend(self.fit_to_hosts(definitions, is_service, is_moving_here)?);
-
-        data.warnings.extend(self.name_containers(definitions, taken_over)?);
-        self.keep_on_old_nodes(definitions, taken_over, is_moving_here)?;
-        Ok(data)
-    }
-
-    fn fit_to_hosts(
-        &self,
-        definitions: &mut [Definition],
-        is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
-        is_moving_here: bool,
-    ) -> Result<Vec<Warning>, Error> {
-        let is_concerned = |it: &&Definition| {
-            matches!(&it.spec, Spec::Containers(spec, _) if may_need_one_host(spec) || !spec.aliases.is_empty())
-                && is_service(&it.key())
-        };
-        let groups: BTreeSet<_> =
-            definitions.iter().filter(is_concerned).map(|it| it.meta.group.clone()).collect();
-        let mut warnings = Vec::new();
-        if groups.is_empty() {
-            return Ok(warnings);
-        }
-        let objects = self.stored_objects()?;
-        let no_locations = BTreeMap::new();
-        for group in groups {
-            let mut project = self.deployed_project(&group, &objects, &no_locations)?;
-            for name in project.services.keys() {
-                let first = self.row(&ASSIGNMENTS.key(ReplicaKey::new(&group, *name, 1)))?;
-                project.assigned.extend(first.and_then(|it| Some(((*name).to_owned(), it.node?))));
-            }
-            for (id, node, _) in NODES.readable(&self.scan(NODES.query())?.kvs) {
-                for network in node.external_networks {
-                    project.host_networks.entry(network).or_default().insert(id);
-                }
-            }
-            let mut messages = project.moved_aliases(definitions);
-            messages.extend(project.keep_on_one_host(definitions, is_moving_here));
-            warnings.extend(messages.into_iter().map(|message| Warning { message }));
-        }
-        Ok(warnings)
-    }
-
-    fn fit_mounts(
-        &self,
-        definitions: &mut Vec<Definition>,
-        mounts: &[DirectoryMount],
-        is_service: &(dyn Fn(&ObjectKey) -> bool + Sync),
-        is_moving_here: bool,
-        taken_over: &TakenOver,
-    ) -> Result<ProjectData, Error> {
-        taken_over.add_kept(definitions, |key| self.has_row(&OBJECTS.key(key)).unwrap_or(true))?;
-
-        let has_mounts = |it: &Definition| matches!(&it.spec, Spec::Containers(spec, _) if !spec.volumes.is_empty());
-        let with_directories: BTreeSet<_> = mounts.iter().map(|it| &it.group).collect();
-        let services = definitions.iter().filter(|it| {
-            with_directories.contains(&it.meta.group) || (has_mounts(it) && is_service(&it.key()))
-        });
-        let groups: BTreeSet<String> = services.map(|it| it.meta.group.clone()).collect();
-        let mut data = ProjectData::default();
-        if groups.is_empty() {
-            return Ok(data);
-        }
-        let (objects, locations) = (self.stored_objects()?, self.replica_volumes()?);
-        for group in groups {
-            let mut project = self.deployed_project(&group, &objects, &locations)?;
-            if let Some(directories) = taken_over.new_directories(&group) {
-                project.directories.get_or_insert_default().extend(directories.clone());
-            }
-
-            let mounts: Vec<_> = mounts.iter().filter(|it| it.group == group).collect();
-            let mut reused = project.reuse_directories(definitions, &mounts, is_moving_here);
-            if !reused.refusals.is_empty() {
-                let detail = |(message, hint)| ErrorDetail {
-                    message,
-                    hint: Some(hint),
-                    ..ErrorDetail::default()
-                };
-                let details = reused.refusals.into_iter().map(detail).collect();
-                return Err(Error::Invalid { details });
-            }
-            self.require_directory_nodes(
-                definitions,
-                &mounts,
-                &reused.directories,
-                &project.locations,
-            )?;
-
-            for definition in definitions.iter().filter(|it| it.meta.group == group) {
-                self.check_new_global(definition)?;
-            }
-
-            let remote = remote_volumes(&project, definitions);
-            let own = definitions.iter_mut().filter(|it| it.meta.group == group && has_mounts(it));
-            for Definition { meta, spec, .. } in own.filter(|it| is_service(&it.key())) {
-                let Spec::Containers(spec, _) = spec else { continue };
-                let stored = project.services.get(&*meta.name).map(|(it, _)| *it);
-                let mut resolved = spec.clone();
-                self.resolve_port_modes(&group, &mut resolved, stored)?;
-                // Replicas on one node can each get a port of a range.
-                let has_host_ports = smr_model::port_ranges(&resolved.ports)
-                    .any(|(port, range)| !port.is_ingress() && range.fixed_host().is_some());
-                if has_host_ports {
-                    check_added_replicas(&format!("{group}/{}", meta.name), spec, stored, &remote)?;
-                }
-                reused.warnings.extend(project.share_volumes(
-                    &meta.name,
-                    spec,
-                    has_host_ports,
-                    &remote,
-                ));
-            }
-            data.warnings.extend(reused.warnings.into_iter().map(|message| Warning { message }));
-            data.starting_empty.extend(reused.starting_empty);
-            data.directories.insert(group.clone(), reused.directories);
-        }
-        Ok(data)
-    }
-
-    /// Like [`fit_to_data`](Self::fit_to_data), for a patch of `stored` that adds replicas.
-    pub(crate) fn fit_added_replicas(
-        &self,
-        patched: &mut Vec<Definition>,
-        stored: &Definition,
-    ) -> Result<Vec<Warning>, Error> {
-        let count = |it: &Definition| match &it.spec {
-            Spec::Containers(spec, _) => spec.replica_count(),
-            _ => 0,
-        };
-        if patched.iter().all(|it| count(it) <= count(stored)) {
-            return Ok(Vec::new());
-        }
-        let objects = self.project(&stored.meta.group)?.objects;
-        let taken_over = self.taken_over(patched, None)?;
-        Ok(self
-            .fit_mounts(patched, &[], &|key| objects.contains(key), false, &taken_over)?
-            .warnings)
+        self.control.barrier().await?;
+        let taken_over = self.control.planner().taken_over(definitions, None)?;
+        Ok(self.control.planner().plan_data(
+            definitions,
+            mounts,
+            is_service,
+            is_moving_here,
+            &taken_over,
+        )?)
     }
 
     /// Like [`remove`](Self::remove), but also deletes the volumes that the directories of Compose
     /// projects have become, and forgets their host directories.
     pub async fn remove_with_volumes(
-        &self,
+        self,
         body: &str,
         source: &str,
         actor: &Actor,
     ) -> Result<DeleteResponse, Error> {
         let mut definitions = Documents::read_encrypted(body, source)?.definitions;
         let mounts = DirectoryMount::from_comments(body);
-        self.barrier().await?;
-        let (objects, locations) = (self.objects().await?, self.replica_volumes()?);
+        self.control.barrier().await?;
+        let (objects, locations) =
+            (self.control.objects().snapshot().await?, self.control.data().replica_volumes()?);
         let mut forget = Vec::new();
         for group in mounts.iter().map(|it| &it.group).collect::<BTreeSet<_>>() {
-            let project = self.deployed_project(group, &objects, &locations)?;
+            let project = self.control.planner().deployed_project(group, &objects, &locations)?;
             let mounts: Vec<_> = mounts.iter().filter(|it| it.group == *group).collect();
             let removed = project.reuse_directories(&mut definitions, &mounts, false).directories;
             let mut kept = project.directories.unwrap_or_default();
@@ -240,48 +67,21 @@ impl Control {
         let services = definitions.iter().filter(|it| it.kind() == smr_model::Kind::Containers);
         for group in services.map(|it| &it.meta.group).collect::<BTreeSet<_>>() {
             forget.extend(
-                self.has_row(&TAKE_OVERS.key(group))?.then(|| TAKE_OVERS.key(group).delete()),
+                self.control
+                    .has_row(&TAKE_OVERS.key(group))?
+                    .then(|| TAKE_OVERS.key(group).delete()),
             );
         }
 
         let keys = definitions.iter().map(Definition::key).collect();
-        let done = self.delete_all(self.with_pending_orphans(keys)?, None, actor).await?;
+        let done = self
+            .control
+            .objects()
+            .delete_all(self.control.planner().with_pending_orphans(keys)?, None, actor)
+            .await?;
         if !forget.is_empty() {
-            self.write(forget).await?;
+            self.control.write(forget).await?;
         }
         Ok(done)
-    }
-
-    fn deployed_project<'a>(
-        &self,
-        group: &'a str,
-        objects: &'a ObjectSnapshot,
-        locations: &'a BTreeMap<ReplicaKey, ReplicaVolumes>,
-    ) -> Result<DeployedProject<'a>, Error> {
-        let mut project = DeployedProject {
-            group,
-            directories: self.row(&DIRECTORIES.key(group))?,
-            nodes: self.node_names()?,
-            this_node: self.node_id(),
-            ..DeployedProject::default()
-        };
-        project.nodes.entry(self.node_id()).or_insert_with(|| self.node_name().to_owned());
-        let first = project.nodes.keys().next().copied().unwrap_or_default();
-        for object in objects.objects.iter().filter(|it| it.definition.meta.group == group) {
-            let name = object.definition.meta.name.as_str();
-            let home = if object.home == 0 { first } else { object.home };
-            match &object.definition.spec {
-                Spec::Containers(spec, _) => drop(project.services.insert(name, (spec, home))),
-                Spec::Volume(spec) => drop(project.volumes.insert(name, spec)),
-                Spec::Resource(spec) => drop(project.resources.insert(name, spec)),
-                _ => {}
-            }
-        }
-        for (replica, known) in locations.iter().filter(|(it, _)| it.group == group) {
-            let local =
-                known.volumes.iter().filter(|it| it.facts.scope != Some(VolumeScope::Shared));
-            project.locations.extend(local.map(|it| (replica.name.as_str(), it)));
-        }
-        Ok(project)
     }
 }

@@ -1,122 +1,27 @@
-//! Keeps a Compose project from changing the objects of another project, of a stack or of
-//! `docker compose`.
-//!
-//! `my_shop` and `my-shop` are two projects, but both have the group `my-shop`. The name of the one
-//! that came first is stored, and the other is refused while any of its objects exists.
+//! Says which way of deploying has a project's name, and checks a name before an apply or removal.
 
-use std::collections::BTreeSet;
+use smr_model::{Definition, Deployment, Kind, ObjectKey, project_group};
+use smr_planning::{deployment_named, is_from_stack};
 
-use smr_keyspace::{PROJECT_NAMES, ProjectName};
-use smr_model::{
-    Definition, Deployment, Kind, ObjectKey, Spec,
-    annotations::{DOCKER_REQUEST, SWARM_ID},
-    docker_names, project_group,
-};
+use crate::{Error, ProjectsHandle, objects::documents::Documents};
 
-use crate::{Control, Error, documents::Documents};
-
-fn is_from_stack(definition: &Definition) -> bool {
-    definition.meta.annotations.contains_key(SWARM_ID)
-}
-
-/// Returns the stack or Compose project `name`, if a Docker client created the object for it.
-fn deployment_named(definition: &Definition, name: &str) -> Option<Deployment> {
-    // Most requests need not be parsed.
-    definition.meta.annotations.get(DOCKER_REQUEST).filter(|it| it.contains(name))?;
-    Deployment::from_definition(definition).filter(|it| it.name() == name)
-}
-
-/// Returns the project that a network or volume is named after. Older versions stored no name.
-fn named_after(definition: &Definition) -> Option<&str> {
-    let project = match &definition.spec {
-        Spec::Network(_) => definition.meta.name.strip_suffix("_default"),
-        Spec::Volume(it) => it.engine_name.strip_suffix(&definition.meta.name)?.strip_suffix('_'),
-        _ => None,
-    };
-    project.filter(|it| project_group(it) == definition.meta.group)
-}
-
-impl Control {
+impl ProjectsHandle<'_> {
     /// Rejects Compose projects whose group belongs to another project or to a stack.
     pub async fn check_projects(
-        &self,
+        self,
         names: &[String],
         definitions: &[&Definition],
     ) -> Result<(), Error> {
         if !names.is_empty() {
-            self.barrier().await?;
+            self.control.barrier().await?;
         }
-        self.claim_groups(names, definitions).map(drop)
-    }
-
-    /// The same from the local copy. Returns the row that gives each project its group.
-    pub(super) fn claim_groups(
-        &self,
-        names: &[String],
-        definitions: &[&Definition],
-    ) -> Result<Vec<(String, ProjectName)>, Error> {
-        let mut claims: Vec<(String, ProjectName)> = Vec::new();
-        for name in names.iter().map(String::as_str) {
-            let group = project_group(name);
-            let own: Vec<_> = definitions.iter().filter(|it| it.meta.group == group).collect();
-            let Some(first) = own.last().map(|it| it.key()) else { continue };
-            let all = self.stored_objects()?.objects;
-            let all = all.iter().map(|it| &it.definition);
-            let stored: Vec<_> = all.clone().filter(|it| it.meta.group == group).collect();
-            let known = self.row(&PROJECT_NAMES.key(&group))?.unwrap_or_default();
-            let existing = stored.iter().map(|it| it.key());
-            let mut objects: BTreeSet<_> =
-                existing.filter(|it| known.objects.contains(it)).collect();
-            let holder = if let Some((_, earlier)) = claims.iter().find(|(it, _)| *it == group) {
-                Some(earlier.name.as_str())
-            } else if !objects.is_empty() {
-                Some(known.name.as_str())
-            } else {
-                // What the project has itself may carry another name on purpose.
-                let is_own = |it: &Definition| {
-                    own.iter()
-                        .any(|own| own.key() == it.key() && named_after(own) == named_after(it))
-                };
-                let holders = stored.iter().filter_map(|it| Some((named_after(it)?, is_own(it))));
-                let holders = holders.filter(|(holder, is_own)| *holder == name || !is_own);
-                holders.map(|(holder, _)| holder).max_by_key(|holder| *holder == name)
-            };
-            if let Some(holder) = holder.filter(|it| *it != name) {
-                let message = format!(
-                    "the project `{name}` needs the group `{group}`, which the project `{holder}` has"
-                );
-                let hint = format!(
-                    "give it another name with `-p` or `name:`, or use `-p {holder}` if you mean that project"
-                );
-                return Err(Error::invalid(&first, "meta.group", message, hint));
-            }
-            // A new project must not join a stack either: the stack lists and removes its whole
-            // group. With the name of a stack or of `docker compose`, it would write to their volumes.
-            let is_wanted = |it: &Definition| own.iter().any(|own| own.key() == it.key());
-            let is_new = group != docker_names::GROUP
-                && !stored.iter().any(|it| it.kind() == Kind::Containers && !is_from_stack(it));
-            let other_deployment = |it: &Definition| {
-                let is_neighbor = is_new && it.kind() == Kind::Containers && it.meta.group == group;
-                if is_from_stack(it) && (is_wanted(it) || is_neighbor) {
-                    let imported = || Deployment::Stack(group.clone());
-                    return Some(Deployment::from_definition(it).unwrap_or_else(imported));
-                }
-                is_new.then(|| deployment_named(it, name)).flatten()
-            };
-            if let Some(other) = all.clone().find_map(other_deployment) {
-                let hint = "for a second project, choose another name with `-p` or `name:`";
-                return Err(Error::invalid(&first, "meta.group", other.to_string(), hint));
-            }
-            objects.extend(own.iter().map(|it| it.key()));
-            claims.retain(|(claimed, _)| *claimed != group);
-            claims.push((group, ProjectName { name: name.to_owned(), objects }));
-        }
-        Ok(claims)
+        self.control.planner().claim_groups(names, definitions)?;
+        Ok(())
     }
 
     /// Rejects the removal of the documents of Compose projects that do not have their group.
     pub async fn check_project_removal(
-        &self,
+        self,
         names: &str,
         body: &str,
         source: &str,
@@ -125,13 +30,13 @@ impl Control {
             return Ok(());
         }
         let definitions = Documents::read_encrypted(body, source)?.definitions;
-        let names: Vec<String> = crate::apply::split_list(names).collect();
+        let names: Vec<String> = crate::objects::request::split_list(names).collect();
         self.check_projects(&names, &definitions.iter().collect::<Vec<_>>()).await
     }
 
     /// Returns how the project or stack with this name was deployed, from the local copy.
-    pub async fn deployment(&self, name: &str) -> Result<Option<Deployment>, Error> {
-        let objects = self.objects().await?.objects;
+    pub async fn deployment(self, name: &str) -> Result<Option<Deployment>, Error> {
+        let objects = self.control.objects().snapshot().await?.objects;
         let mut all = objects.iter().map(|it| &it.definition);
         let Some(project) = self.project_in(name).await? else {
             return Ok(all.find_map(|it| deployment_named(it, name)));
@@ -146,10 +51,10 @@ impl Control {
 
     /// Returns the name of the Compose project that has services in the group that a project of this
     /// name would have, from the local copy.
-    pub async fn project_in(&self, name: &str) -> Result<Option<String>, Error> {
+    pub async fn project_in(self, name: &str) -> Result<Option<String>, Error> {
         let project = self.project(&project_group(name))?;
         for key in project.objects.iter().filter(|it| it.kind == Kind::Containers) {
-            if self.object(key).await?.is_some_and(|it| !is_from_stack(&it.definition)) {
+            if self.control.object(key).await?.is_some_and(|it| !is_from_stack(&it.definition)) {
                 return Ok(Some(project.name));
             }
         }

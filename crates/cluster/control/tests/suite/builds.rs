@@ -1,7 +1,7 @@
 //! Which build a service runs.
 
 use serde_json::json;
-use smr_control::{ApplyRequest, Control};
+use smr_control::Control;
 use smr_model::{Kind, ObjectKey};
 
 use crate::support::{control, kim};
@@ -18,7 +18,8 @@ async fn apply(it: &Control, group: &str, name: &str, build: &str) -> Option<cha
         projects: group.to_owned(),
         ..smr_wire::ApplyQuery::default()
     };
-    it.apply_request(ApplyRequest::decode(&text, "app.yaml", &options).unwrap(), &kim())
+    it.objects()
+        .apply_request(smr_control::decode_apply(&text, "app.yaml", &options).unwrap(), &kim())
         .await
         .unwrap();
     let object = it.object(&ObjectKey::new(Kind::Containers, group, name)).await.unwrap()?;
@@ -37,7 +38,7 @@ async fn a_build_belongs_to_its_group_and_outranks_an_earlier_push() {
     assert_eq!(apply(it, "shop", "worker", "").await, Some('1'));
     assert_eq!(apply(it, "blog", "web", "").await, None);
 
-    it.record_pushed_image("app", "sha256:3", "arm64", &kim()).await.unwrap();
+    it.images().record_pushed_image("app", "sha256:3", "arm64", &kim()).await.unwrap();
     assert_eq!(apply(it, "shop", "web", "1").await, Some('1'));
     assert_eq!(apply(it, "shop", "web", "").await, Some('1'));
     assert_eq!(apply(it, "blog", "web", "").await, Some('3'));

@@ -38,7 +38,7 @@ async fn say(it: &Control, id: u64, state: Health) {
 async fn nodes_are_listed_with_their_cluster_state() {
     let it = founded().await;
     let (_, _) = second(&it).await;
-    let nodes = it.nodes().await.unwrap().items;
+    let nodes = it.nodes().list().await.unwrap().items;
     assert_eq!(nodes.len(), 2);
     assert_eq!((nodes[0].raft, nodes[0].leader), (Some(RaftRole::Voter), true));
     assert_eq!((nodes[1].raft, nodes[1].leader), (None, false));
@@ -70,7 +70,7 @@ async fn nodes_are_listed_with_their_cluster_state() {
         it.admin().patch_node("two", &bad, &kim()).await.unwrap_err().code(),
         Code::BadRequest
     );
-    let error = ApiError::from(it.node("three").await.unwrap_err());
+    let error = ApiError::from(it.nodes().node("three").await.unwrap_err());
     assert_eq!(error.message, "node `three` does not exist");
     assert_eq!(error.hint.unwrap(), "available nodes: node-1, two");
 }
@@ -80,7 +80,7 @@ async fn resource_requests_on_a_node_are_summed() {
     let it = founded().await;
     let text = containers("g", "web")
         .replace("image: web", "image: web, cpuReservation: 500m, memoryReservation: 64MiB");
-    it.apply(&text, "x.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&text, "x.yaml", false, &kim()).await.unwrap();
     for index in [1, 2] {
         let assignment = serde_json::json!({
             "node": 1, "uid": "u", "generation": 1, "since": "2026-01-01T00:00:00Z",
@@ -88,7 +88,7 @@ async fn resource_requests_on_a_node_are_summed() {
         let key = ASSIGNMENTS.path(smr_model::ReplicaKey::new("g", "web", index));
         it.store().put(key, assignment.to_string()).await.unwrap();
     }
-    let view = it.node("1").await.unwrap();
+    let view = it.nodes().node("1").await.unwrap();
     assert_eq!((view.replicas, view.requested_cpu_millis), (2, 1000));
     assert_eq!(view.requested_memory, 128 << 20);
 }
@@ -109,8 +109,8 @@ async fn node_removal_is_permanent() {
     say(&it, 2, Health::Down).await;
     let removed = it.admin().remove_node("two", false, &kim(), now(), None).await.unwrap().member;
     assert_eq!((removed.id, removed.by.as_str()), (2, "kim"));
-    assert_eq!(it.removed(2).unwrap().unwrap(), removed);
-    assert_eq!(it.nodes().await.unwrap().items.len(), 1);
+    assert_eq!(it.nodes().removed(2).unwrap().unwrap(), removed);
+    assert_eq!(it.nodes().list().await.unwrap().items.len(), 1);
     assert!(it.store().get(&HEALTH.path(2)).unwrap().is_none());
     assert_eq!(it.admin().revoked_serials().unwrap().len(), 1);
 
@@ -174,7 +174,7 @@ async fn a_surviving_node_continues_alone() {
     own.key_id = "new key".to_owned();
     let member = it.admin().force_new_cluster(&own, &[], &kim(), now()).await.unwrap();
     assert_eq!((member.id, member.peer.as_str(), member.epoch), (1, "198.51.100.1:9212", 1));
-    assert_eq!(it.members().unwrap(), [member]);
+    assert_eq!(it.nodes().members().unwrap(), [member]);
     assert_eq!(it.cluster_id().unwrap(), id);
     assert!(it.admin().check_registration(&own).unwrap().is_none());
     let mut lost = facts(3, "two");
@@ -194,7 +194,7 @@ async fn a_surviving_node_continues_alone() {
         five.admin().force_new_cluster(&own, &[], &kim(), now()).await.unwrap().name,
         "five"
     );
-    assert_eq!(five.members().unwrap().len(), 1);
+    assert_eq!(five.nodes().members().unwrap().len(), 1);
     assert_eq!(join(&it, &machine(None, "192.0.2.6"), &admin()).await.unwrap().id, 6);
 }
 
@@ -379,7 +379,7 @@ async fn ca_rotation_steps_wait_for_all_nodes() {
     let founder = machine(None, "192.0.2.1");
     let mut first = identity("node-1", Role::Node);
     first.node_id = Some(1);
-    let mut member = it.member(1).unwrap().unwrap();
+    let mut member = it.nodes().member(1).unwrap().unwrap();
     member.key_id = founder.key.id();
     let member = serde_json::to_vec(&member).unwrap();
     it.store().put(MEMBERS.path(1), member).await.unwrap();
@@ -411,7 +411,10 @@ static KIM: std::sync::LazyLock<smr_control::Actor> = std::sync::LazyLock::new(k
 async fn settings_are_checked_and_patched() {
     let it = founded().await;
     let workers = smr_wire::WorkerTrust::Restricted;
-    assert_eq!(it.settings().unwrap(), ClusterSettings { workers, ..ClusterSettings::default() });
+    assert_eq!(
+        it.nodes().settings().unwrap(),
+        ClusterSettings { workers, ..ClusterSettings::default() }
+    );
     let patch = ClusterSettingsPatch {
         rebalance: Some(Rebalance::OnJoin),
         down_after_millis: Some(8000),
@@ -419,7 +422,7 @@ async fn settings_are_checked_and_patched() {
     };
     let settings = it.admin().patch_settings(&patch, &kim()).await.unwrap();
     assert_eq!((settings.voters, settings.down_after_millis), (5, Some(8000)));
-    assert_eq!(it.cluster_status().await.unwrap().settings, settings);
+    assert_eq!(it.nodes().cluster_status().await.unwrap().settings, settings);
     let reset =
         ClusterSettingsPatch { down_after_millis: Some(0), ..ClusterSettingsPatch::default() };
     let settings = it.admin().patch_settings(&reset, &kim()).await.unwrap();

@@ -37,7 +37,7 @@ impl Page {
         loop {
             let what = Some(ALL.to_owned());
             let query = WatchQuery { from: self.from, what, ..WatchQuery::default() };
-            match it.watch(&query).await {
+            match it.events().watch(&query).await {
                 Ok(stream) => {
                     self.stream = Some(stream);
                     self.resumed += usize::from(self.from.is_some());
@@ -129,19 +129,21 @@ async fn happen(it: &Control, chance: &mut Chance) {
             let spec = format!("{{image: web, tag: '{}', cpuReservation: 0.5}}", chance.below(9));
             let text =
                 format!("kind: containers\nmeta: {{group: g, name: {}}}\nspec: {spec}\n", key.name);
-            it.apply(&text, "c.yaml", false, &kim()).await.unwrap();
+            it.objects().apply(&text, "c.yaml", false, &kim()).await.unwrap();
         }
         // The object may not exist.
-        2 => drop(it.delete(&key.object(), None, &kim()).await),
+        2 => drop(it.objects().delete(&key.object(), None, &kim()).await),
         3 | 4 => {
             let status = ReplicaStatus {
                 restarts: u32::try_from(chance.below(99)).unwrap(),
                 node_id: 1,
                 ..status(&key.name, key.index)
             };
-            it.report(Report { put: vec![status], ..Report::default() }).await.unwrap();
+            it.replicas().report(Report { put: vec![status], ..Report::default() }).await.unwrap();
         }
-        5 => drop(it.report(Report { remove: vec![key], ..Report::default() }).await.unwrap()),
+        5 => drop(
+            it.replicas().report(Report { remove: vec![key], ..Report::default() }).await.unwrap(),
+        ),
         6 => {
             let since = "2026-01-01T00:00:00Z".parse().unwrap();
             let uid = "u".to_owned();
@@ -162,7 +164,7 @@ async fn happen(it: &Control, chance: &mut Chance) {
             let path = ROLLOUTS.path((&key.group, &key.name));
             store.put(&path, json(&rollout(chance.below(99)))).await.unwrap();
         }
-        9 => drop(it.put_node(&node_status(node)).await.unwrap()),
+        9 => drop(it.nodes().put_node(&node_status(node)).await.unwrap()),
         10 => {
             let all = [Availability::Active, Availability::Pause, Availability::Drain];
             let availability = Some(all[usize::try_from(chance.below(3)).unwrap()]);
@@ -219,10 +221,10 @@ async fn a_repeatedly_disconnected_watcher_converges_to_the_current_state() {
         }
         page.cut();
         page.open(&it).await;
-        let objects = it.list(&ObjectQuery::default()).await.unwrap().items;
-        let replicas = it.replicas(&ReplicaQuery::default()).await.unwrap().items;
-        let (_, rollouts) = it.rollouts().await.unwrap();
-        let nodes = it.nodes().await.unwrap().items;
+        let objects = it.objects().list(&ObjectQuery::default()).await.unwrap().items;
+        let replicas = it.replicas().list(&ReplicaQuery::default()).await.unwrap().items;
+        let (_, rollouts) = it.releases().rollouts().await.unwrap();
+        let nodes = it.nodes().list().await.unwrap().items;
         let mut stream = page.stream.take().unwrap();
         // An idle stream has delivered everything. Pause time only now, because the store has its
         // own timeouts.
@@ -260,9 +262,9 @@ async fn a_repeatedly_disconnected_watcher_converges_to_the_current_state() {
 #[tokio::test]
 async fn a_node_event_is_sent_on_cordon_and_on_placement() {
     let it = control().await;
-    it.put_node(&node_status(1)).await.unwrap();
+    it.nodes().put_node(&node_status(1)).await.unwrap();
     let what = Some("nodes".to_owned());
-    let mut watch = it.watch(&WatchQuery { what, ..WatchQuery::default() }).await.unwrap();
+    let mut watch = it.events().watch(&WatchQuery { what, ..WatchQuery::default() }).await.unwrap();
     let mut next = async || match watch.next().await {
         Some(StreamItem::Watch(event)) => *event,
         other => panic!("{other:?}"),
@@ -274,18 +276,21 @@ async fn a_node_event_is_sent_on_cordon_and_on_placement() {
     let patch = NodePatch { availability: Some(Availability::Pause), ..NodePatch::default() };
     it.admin().patch_node("1", &patch, &kim()).await.unwrap();
     assert_eq!(next().await.node.unwrap().availability, Availability::Pause);
-    it.report(Report { put: vec![status("web", 1)], ..Report::default() }).await.unwrap();
+    it.replicas()
+        .report(Report { put: vec![status("web", 1)], ..Report::default() })
+        .await
+        .unwrap();
     assert_eq!(next().await.node.unwrap().replicas, 1);
 }
 
 #[tokio::test]
 async fn name_watches_omit_definitions_and_old_queries_omit_new_fields() {
     let it = control().await;
-    it.apply(&crate::support::secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&crate::support::secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
     let first = async |names, what: Option<&str>| {
         let what = what.map(str::to_owned);
         let query = WatchQuery { names, what, ..WatchQuery::default() };
-        let item = it.watch(&query).await.unwrap().next().await.unwrap();
+        let item = it.events().watch(&query).await.unwrap().next().await.unwrap();
         serde_json::to_value(&item).unwrap()["watch"].clone()
     };
     let name = first(true, None).await;

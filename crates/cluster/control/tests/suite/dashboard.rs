@@ -15,7 +15,7 @@ async fn serve(control: &Control, dashboard: &str) {
         "startedAt": now(), "dashboard": dashboard,
     });
     let node: NodeStatus = serde_json::from_value(node).unwrap();
-    control.put_node(&node).await.unwrap();
+    control.nodes().put_node(&node).await.unwrap();
 }
 
 fn wanted(role: &str, ttl_seconds: u64) -> DashboardLinkCreate {
@@ -97,7 +97,7 @@ async fn a_viewer_has_a_quota_of_links_and_adds_one_event_a_day() {
     serve(&it, "https://node-1.example.com:8443").await;
     let (ann, request) = (identity("ann", Role::Viewer), wanted("viewer", 60));
     let events = async || {
-        let all = it.events(&smr_wire::EventQuery::default()).await.unwrap().items;
+        let all = it.events().list(&smr_wire::EventQuery::default()).await.unwrap().items;
         all.iter().filter(|event| event.kind == "dashboard_link_created").count()
     };
     for hour in 0..2 {

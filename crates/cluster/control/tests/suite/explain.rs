@@ -62,7 +62,7 @@ async fn assign(it: &Control, index: u32, node: u64) {
     let mut batch = AssignmentBatch::new();
     batch.put(&ReplicaKey::new("g", "cache", index), &assignment, 0);
     let term = it.store().leadership().borrow().term;
-    assert_eq!(it.write_assignments(term, batch).await.unwrap().conflicts, []);
+    assert_eq!(it.replicas().write_assignments(term, batch).await.unwrap().conflicts, []);
 }
 
 #[tokio::test]
@@ -70,8 +70,8 @@ async fn every_node_and_every_refusing_filter_is_named() {
     let it = control().await;
     node(&it, 1, 4 * GIB).await;
     node(&it, 2, 4 * GIB).await;
-    it.apply(&cache(2, "a"), "c.yaml", false, &kim()).await.unwrap();
-    let whole = it.explain_placement("g", "cache").await.unwrap();
+    it.objects().apply(&cache(2, "a"), "c.yaml", false, &kim()).await.unwrap();
+    let whole = it.replicas().explain_placement("g", "cache").await.unwrap();
     let placed: Vec<_> = whole.replicas.iter().map(|it| (it.name.as_str(), it.node_id)).collect();
     assert_eq!(placed, [("g-cache-1", Some(1)), ("g-cache-2", None)]);
     assert_eq!(whole.about, "g-cache-2", "the one in trouble");
@@ -83,11 +83,11 @@ async fn every_node_and_every_refusing_filter_is_named() {
     assert_eq!(refused(1), ["memory"]);
     assert!(refused(2).contains(&"constraint"));
 
-    let one = it.explain_placement("g", "g-cache-1").await.unwrap();
+    let one = it.replicas().explain_placement("g", "g-cache-1").await.unwrap();
     assert_eq!((one.replicas.len(), one.about.as_str()), (1, "g-cache-1"));
     assert!(one.nodes.iter().any(|node| node.id == 1 && node.chosen && node.fits));
 
-    let missing = it.explain_placement("g", "nothing").await.unwrap_err();
+    let missing = it.replicas().explain_placement("g", "nothing").await.unwrap_err();
     assert_eq!(missing.code(), Code::NotFound);
 }
 
@@ -96,12 +96,12 @@ async fn a_plan_shows_placement_and_writes_nothing() {
     let it = control().await;
     node(&it, 1, 8 * GIB).await;
     node(&it, 2, 4 * GIB).await;
-    it.apply(&cache(2, "a"), "c.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&cache(2, "a"), "c.yaml", false, &kim()).await.unwrap();
     assign(&it, 1, 1).await;
     assign(&it, 2, 1).await;
     let before = it.revision();
     let plan = async |body: &str| {
-        let plan = it.plan(body, "p.yaml", &kim()).await.unwrap();
+        let plan = it.replicas().plan(body, "p.yaml", &kim()).await.unwrap();
         let replicas = plan.replicas.into_iter();
         replicas.map(|it| (it.name, it.action, it.node_id)).collect::<Vec<_>>()
     };
@@ -119,7 +119,7 @@ async fn a_plan_shows_placement_and_writes_nothing() {
     assert_eq!(fresh, [("g-other-1".to_owned(), PlanAction::Create, Some(2))]);
     assert_eq!(it.revision(), before);
 
-    let error = it.plan("kind: containers\n", "p.yaml", &kim()).await.unwrap_err();
+    let error = it.replicas().plan("kind: containers\n", "p.yaml", &kim()).await.unwrap_err();
     assert_eq!(error.code(), Code::Invalid, "documents are checked as apply checks them");
 }
 
@@ -132,11 +132,11 @@ async fn the_verdict_of_the_leader_counts() {
         NodeHealth { state: Health::Down, since: at(), cause: None, message: String::new() };
     let value = serde_json::to_vec(&verdict).unwrap();
     it.store().put(HEALTH.path(2), value).await.unwrap();
-    it.apply(&cache(1, "b"), "c.yaml", false, &kim()).await.unwrap();
-    let whole = it.explain_placement("g", "cache").await.unwrap();
+    it.objects().apply(&cache(1, "b"), "c.yaml", false, &kim()).await.unwrap();
+    let whole = it.replicas().explain_placement("g", "cache").await.unwrap();
     assert_eq!(whole.replicas[0].node_id, None);
     let two = whole.nodes.iter().find(|node| node.id == 2).unwrap();
     assert_eq!(two.refusals[0].filter, "health");
-    let view = it.cluster_view(at()).await.unwrap();
+    let view = it.replicas().cluster_view(at()).await.unwrap();
     assert_eq!((view.cluster.nodes.len(), view.cluster.workloads.len()), (2, 1));
 }

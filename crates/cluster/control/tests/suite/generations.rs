@@ -28,14 +28,14 @@ fn object(kind: Kind, name: &str) -> ObjectKey {
 }
 
 async fn apply(it: &Control, text: &str) -> ApplyResponse {
-    it.apply(text, FILE, false, &kim()).await.unwrap()
+    it.objects().apply(text, FILE, false, &kim()).await.unwrap()
 }
 
 /// Returns the secret value that a generation uses, if it overrides the stored one.
 async fn own(it: &Control, name: &str, generation: u64) -> Option<String> {
     let key = object(Kind::Containers, name);
-    let object = it.object_at(&key, generation).await.unwrap().unwrap();
-    let lookups = it.lookups_at(&object).unwrap();
+    let object = it.objects().object_at(&key, generation).await.unwrap().unwrap();
+    let lookups = it.objects().lookups_at(&object).unwrap();
     let secret = lookups.get(&self::object(Kind::Secret, "s"))?;
     let Some(Definition { spec: Spec::Secret(spec), .. }) = secret else { return None };
     Some(spec.data["key"].clone())
@@ -68,7 +68,7 @@ async fn a_changed_secret_starts_a_generation_of_its_consumers() {
     assert_eq!(own(&it, "web", 1).await.as_deref(), Some("one"));
     assert_eq!(own(&it, "web", 2).await.as_deref(), Some("two"));
     assert_eq!(own(&it, "web", 3).await, None);
-    let view = it.rollout("g", "web").await.unwrap();
+    let view = it.releases().rollout("g", "web").await.unwrap();
     assert_eq!(view.history[0].message, "secret/g/s");
 
     // Unused keys and unchanged values start no generation.
@@ -101,14 +101,14 @@ async fn a_deleted_and_recreated_secret_is_a_change() {
     let it = control().await;
     apply(&it, &(secret("key", "one") + &web("web"))).await;
     let s = object(Kind::Secret, "s");
-    it.delete_all(vec![s.clone()], None, &kim()).await.unwrap();
+    it.objects().delete_all(vec![s.clone()], None, &kim()).await.unwrap();
     let done = apply(&it, &secret("key", "two")).await;
     assert_eq!((done.results[0].action, done.results[0].generation), (ApplyAction::Created, 2));
     assert_eq!(done.followers.len(), 1);
     assert_eq!(own(&it, "web", 1).await.as_deref(), Some("one"));
     // The history is deleted once nothing uses it.
-    it.delete_all(vec![s], None, &kim()).await.unwrap();
-    it.delete_all(vec![object(Kind::Containers, "web")], None, &kim()).await.unwrap();
+    it.objects().delete_all(vec![s], None, &kim()).await.unwrap();
+    it.objects().delete_all(vec![object(Kind::Containers, "web")], None, &kim()).await.unwrap();
     let left = HISTORY.query();
     assert_eq!(it.store().range(&left).unwrap().kvs.len(), 0);
 }
@@ -118,7 +118,8 @@ async fn undo_restores_the_previous_secret_until_it_changes_again() {
     let it = control().await;
     apply(&it, &(secret("key", "good") + &web("web"))).await;
     apply(&it, &secret("key", "bad")).await;
-    let undo = async || it.change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await;
+    let undo =
+        async || it.releases().change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await;
     assert_eq!(undo().await.unwrap().generation, 3);
     assert_eq!(own(&it, "web", 3).await.as_deref(), Some("good"));
     // The pin survives a no-op apply and a change of the replica count.
@@ -136,18 +137,19 @@ async fn undo_restores_the_previous_secret_until_it_changes_again() {
 async fn restarting_an_object_is_a_generation_and_restarting_a_replica_is_not() {
     let it = control().await;
     apply(&it, &web("web")).await;
-    let all = it.restart("g", "web", &kim()).await.unwrap();
+    let all = it.replicas().restart("g", "web", &kim()).await.unwrap();
     assert_eq!((all.generation, all.replicas), (Some(2), vec!["g-web-1".into(), "g-web-2".into()]));
     assert_eq!(mark(&it, "web").await.restart, 2);
-    it.report(Report { put: vec![crate::support::status("web", 1)], ..Report::default() })
+    it.replicas()
+        .report(Report { put: vec![crate::support::status("web", 1)], ..Report::default() })
         .await
         .unwrap();
-    let one = it.restart("g", "g-web-1", &kim()).await.unwrap();
+    let one = it.replicas().restart("g", "g-web-1", &kim()).await.unwrap();
     assert_eq!((one.generation, one.replicas.len()), (None, 1));
     // Later generations inherit the restart mark.
     apply(&it, &web("web").replace("replicas: 2", "replicas: 3")).await;
     assert_eq!((mark(&it, "web").await.restart, mark(&it, "web").await.changed_at), (2, 2));
-    let error = it.restart("g", "nothing", &kim()).await.unwrap_err();
+    let error = it.replicas().restart("g", "nothing", &kim()).await.unwrap_err();
     assert_eq!(error.code(), Code::NotFound);
 }
 
@@ -191,7 +193,7 @@ fn pulled(policy: &str) -> String {
 async fn a_moved_tag_is_a_change_on_apply_or_on_request() {
     let it = control().await;
     let registry = Arc::new(Registry(Mutex::new(Some("sha256:1"))));
-    it.set_registries(registry.clone());
+    it.images().set_registries(registry.clone());
     let image = async || mark(&it, "web").await.images.get("web:1").cloned();
     apply(&it, &pulled("Always")).await;
     assert_eq!(image().await.as_deref(), Some("sha256:1"));
@@ -199,10 +201,15 @@ async fn a_moved_tag_is_a_change_on_apply_or_on_request() {
 
     *registry.0.lock().unwrap() = Some("sha256:2");
     // Reapplying unchanged manifests, as at every start, does not query the registry.
-    let text = serde_json::to_value(it.get(&object(Kind::Containers, "web"), true).await.unwrap());
+    let text = serde_json::to_value(
+        it.objects().get(&object(Kind::Containers, "web"), true).await.unwrap(),
+    );
     let definition = serde_json::from_value(text.unwrap()["definition"].clone()).unwrap();
-    let same =
-        it.apply_request(smr_control::ApplyRequest::new(vec![definition]), &kim()).await.unwrap();
+    let same = it
+        .objects()
+        .apply_request(smr_control::ApplyRequest::new(vec![definition]), &kim())
+        .await
+        .unwrap();
     assert_eq!(same.results[0].action, ApplyAction::Unchanged);
     let done = apply(&it, &pulled("Always")).await;
     assert_eq!((done.results[0].action, done.results[0].generation), (ApplyAction::Updated, 2));
@@ -211,32 +218,33 @@ async fn a_moved_tag_is_a_change_on_apply_or_on_request() {
 
     *registry.0.lock().unwrap() = None;
     let (revision, changed) = (it.revision(), pulled("Always, envs: [A=b]"));
-    let refused = it.apply(&changed, FILE, false, &kim()).await.unwrap_err();
+    let refused = it.objects().apply(&changed, FILE, false, &kim()).await.unwrap_err();
     assert_eq!(
         refused.to_string(),
         "cannot get the current image `web:1` of `containers/g/web`: refused"
     );
-    it.restart_with_new_images("g", "web", false, &kim()).await.unwrap_err();
+    it.releases().restart_with_new_images("g", "web", false, &kim()).await.unwrap_err();
     assert_eq!(
-        it.apply(&changed, FILE, true, &kim()).await.unwrap().warnings.len(),
+        it.objects().apply(&changed, FILE, true, &kim()).await.unwrap().warnings.len(),
         1,
         "a dry run"
     );
     assert_eq!(it.revision(), revision);
 
     let query = smr_wire::ApplyQuery { ignore_pull_failures: true, ..Default::default() };
-    let request = smr_control::ApplyRequest::decode(&pulled("Always"), FILE, &query).unwrap();
-    let silent = it.apply_request(request, &kim()).await.unwrap();
+    let request = smr_control::decode_apply(&pulled("Always"), FILE, &query).unwrap();
+    let silent = it.objects().apply_request(request, &kim()).await.unwrap();
     assert_eq!(silent.results[0].action, ApplyAction::Unchanged);
     assert!(silent.warnings[0].message.contains("refused"), "{silent:?}");
-    let restart = async || it.restart_with_new_images("g", "web", true, &kim()).await.unwrap();
+    let restart =
+        async || it.releases().restart_with_new_images("g", "web", true, &kim()).await.unwrap();
     assert_eq!((restart().await.generation, restart().await.warnings.len()), (None, 1));
     *registry.0.lock().unwrap() = Some("sha256:3");
     assert_eq!(restart().await.generation, Some(3));
     assert_eq!(restart().await.generation, None);
     // A plain restart keeps the pinned image.
     *registry.0.lock().unwrap() = Some("sha256:4");
-    it.restart("g", "web", &kim()).await.unwrap();
+    it.replicas().restart("g", "web", &kim()).await.unwrap();
     assert_eq!(image().await.as_deref(), Some("sha256:3"));
 }
 
@@ -245,12 +253,12 @@ async fn an_image_that_all_replicas_already_run_is_not_a_change() {
     let it = control().await;
     apply(&it, &pulled("Always")).await;
     let registry = Arc::new(Registry(Mutex::new(Some("sha256:1"))));
-    it.set_registries(registry);
+    it.images().set_registries(registry);
     let statuses = [1, 2].map(|index| smr_model::ReplicaStatus {
         image_digest: "sha256:1".to_owned(),
         ..crate::support::status("web", index)
     });
-    it.report(Report { put: statuses.into(), ..Report::default() }).await.unwrap();
+    it.replicas().report(Report { put: statuses.into(), ..Report::default() }).await.unwrap();
     assert_eq!(apply(&it, &pulled("Always")).await.results[0].action, ApplyAction::Unchanged);
     let after = mark(&it, "web").await;
     assert_eq!((after.changed_at, after.images["web:1"].as_str()), (0, "sha256:1"));
@@ -264,25 +272,25 @@ async fn a_pushed_tag_takes_effect_with_the_next_apply_or_restart() {
     apply(&it, &web).await;
     assert_eq!(image().await, None);
     let push = async |name: &str, digest: &str| {
-        it.record_pushed_image(name, digest, "", &kim()).await.unwrap()
+        it.images().record_pushed_image(name, digest, "", &kim()).await.unwrap()
     };
     let pushed = push("docker.io/library/web:1", "sha256:a").await;
     let key = object(Kind::Containers, "web");
-    assert_eq!(it.outdated_by(&pushed).await.unwrap(), std::slice::from_ref(&key));
+    assert_eq!(it.images().outdated_by(&pushed).await.unwrap(), std::slice::from_ref(&key));
     assert_eq!(image().await, None, "nothing is rolled out by itself");
     assert_eq!(apply(&it, &web).await.results[0].generation, 2);
     assert_eq!(image().await.as_deref(), Some("sha256:a"));
     assert_eq!(apply(&it, &web).await.results[0].action, ApplyAction::Unchanged);
-    assert!(it.outdated_by(&pushed).await.unwrap().is_empty());
+    assert!(it.images().outdated_by(&pushed).await.unwrap().is_empty());
 
     push("web:1", "sha256:b").await;
-    assert_eq!(it.restart("g", "web", &kim()).await.unwrap().generation, Some(3));
+    assert_eq!(it.replicas().restart("g", "web", &kim()).await.unwrap().generation, Some(3));
     assert_eq!(image().await.as_deref(), Some("sha256:b"));
-    it.change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
+    it.releases().change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
     assert_eq!(image().await.as_deref(), Some("sha256:a"));
-    assert!(!it.forget_pushed_image("web").await.unwrap(), "that is `web:latest`");
-    assert!(it.forget_pushed_image("web:1").await.unwrap());
-    assert!(it.pushed_images().unwrap().is_empty());
+    assert!(!it.images().forget_pushed_image("web").await.unwrap(), "that is `web:latest`");
+    assert!(it.images().forget_pushed_image("web:1").await.unwrap());
+    assert!(it.images().pushed_images().unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -290,16 +298,16 @@ async fn credentials_of_a_registry_are_found_by_the_image() {
     let it = control().await;
     let login = "kind: httpauth\nmeta: {group: registries, name: r.io_5000}\nspec: {username: ci, password: s3cret}\n";
     apply(&it, login).await;
-    let found = it.registry_auth("r.io:5000/team/app:1").await.unwrap();
+    let found = it.images().registry_auth("r.io:5000/team/app:1").await.unwrap();
     assert_eq!((found.username.as_str(), found.password.as_str()), ("ci", "s3cret"));
-    assert!(it.registry_auth("r.io/team/app:1").await.is_none());
-    assert!(it.registry_auth("app:1").await.is_none());
+    assert!(it.images().registry_auth("r.io/team/app:1").await.is_none());
+    assert!(it.images().registry_auth("app:1").await.is_none());
 }
 
 async fn add_node(it: &Control, id: u64, arch: &str) {
     let status =
         smr_model::NodeStatus { arch: arch.to_owned(), engine_ready: true, ..node_status(id) };
-    it.put_node(&status).await.unwrap();
+    it.nodes().put_node(&status).await.unwrap();
 }
 
 async fn platforms(it: &Control, name: &str) -> String {
@@ -310,7 +318,7 @@ async fn platforms(it: &Control, name: &str) -> String {
 async fn a_mixed_cluster_learns_platforms_without_a_generation_or_a_digest() {
     let it = control().await;
     let registry = Arc::new(Registry(Mutex::new(Some("sha256:1"))));
-    it.set_registries(registry.clone());
+    it.images().set_registries(registry.clone());
     add_node(&it, 1, "x86_64").await;
     apply(&it, &pulled("IfNotPresent")).await;
     assert_eq!(mark(&it, "web").await, GenerationInputs::default(), "no registry is asked");
@@ -323,7 +331,7 @@ async fn a_mixed_cluster_learns_platforms_without_a_generation_or_a_digest() {
     let inputs = mark(&it, "web").await;
     assert_eq!((inputs.changed_at, inputs.images.len()), (0, 0));
     assert_eq!(platforms(&it, "web").await, "linux/arm64");
-    let explained = it.explain_placement("g", "web").await.unwrap();
+    let explained = it.replicas().explain_placement("g", "web").await.unwrap();
     assert!(explained.replicas.iter().all(|it| it.node_id == Some(2)), "{explained:?}");
     assert!(explained.nodes[1].refusals[0].message.contains("is for linux/arm64"), "{explained:?}");
     // A registry that is down changes nothing, but an image that is built locally is another one.
@@ -339,7 +347,7 @@ async fn platforms_follow_the_pushed_image_through_restarts_and_rollbacks() {
     let it = control().await;
     add_node(&it, 1, "x86_64").await;
     let push = async |digest: &str, arch: &str| {
-        it.record_pushed_image("web:1", digest, arch, &kim()).await.unwrap();
+        it.images().record_pushed_image("web:1", digest, arch, &kim()).await.unwrap();
     };
     apply(&it, &containers("g", "old")).await;
     push("sha256:a", "arm64").await;
@@ -349,9 +357,9 @@ async fn platforms_follow_the_pushed_image_through_restarts_and_rollbacks() {
     assert_eq!(platforms(&it, "web").await, "linux/arm64");
     for (digest, arch, expected) in [("sha256:b", "amd64", "linux/amd64"), ("sha256:c", "", "")] {
         push(digest, arch).await;
-        it.restart("g", "web", &kim()).await.unwrap();
+        it.replicas().restart("g", "web", &kim()).await.unwrap();
         assert_eq!(platforms(&it, "web").await, expected);
     }
-    it.change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
+    it.releases().change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
     assert_eq!(platforms(&it, "web").await, "linux/amd64");
 }

@@ -35,7 +35,7 @@ async fn node() -> Fixture {
 }
 
 async fn apply(it: &Fixture, text: &str) -> Result<(), String> {
-    let applied = it.apply(text, "1.yaml", false, &kim()).await;
+    let applied = it.objects().apply(text, "1.yaml", false, &kim()).await;
     applied.map(drop).map_err(|error| error.to_string())
 }
 
@@ -108,7 +108,7 @@ async fn ports_and_data_directories_of_nodes_are_reserved() {
         assert!(error.contains(why), "{spec}: {error}");
     }
     let everywhere = web("ports: [{container: \"80\", host: \"2379\"}]");
-    let error = it.apply(&everywhere, "1.yaml", false, &kim()).await.unwrap_err();
+    let error = it.objects().apply(&everywhere, "1.yaml", false, &kim()).await.unwrap_err();
     assert!(format!("{error:?}").contains("such as `192.0.2.7:2379`"), "{error:?}");
     let fine = [
         "ports: [{container: \"1443\", host: \"8443\"}]",

@@ -13,7 +13,7 @@ fn key() -> ObjectKey {
 /// Stores a service with these further fields, as an earlier version did.
 async fn stored_with(fields: &Value) -> Fixture {
     let it = control().await;
-    it.apply(&containers("g", "web"), "t", false, &kim()).await.unwrap();
+    it.objects().apply(&containers("g", "web"), "t", false, &kim()).await.unwrap();
 
     let row = it.raw_row(&OBJECTS.key(key())).unwrap().unwrap();
     let mut record: Value = serde_json::from_slice(&row.value).unwrap();
@@ -28,36 +28,36 @@ async fn a_stored_hazard_is_listed_and_can_be_scaled_and_removed_but_not_applied
     let ports = json!([{"container": "80", "host": "8080"}]);
     let it = stored_with(&json!({"routes": routes, "ports": ports})).await;
 
-    let listed = it.stored_hazards().unwrap();
+    let listed = it.objects().stored_hazards().unwrap();
     assert!(listed[0].key == key() && listed[0].hazard.message.contains("`8080`"), "{listed:?}");
-    it.patch(&key(), &json!({"spec": {"replicas": 2}}), false, &kim()).await.unwrap();
+    it.objects().patch(&key(), &json!({"spec": {"replicas": 2}}), false, &kim()).await.unwrap();
 
     let other_port = json!({"spec": {"ports": [{"container": "80", "host": "8081"}]}});
-    let error = it.patch(&key(), &other_port, false, &kim()).await.unwrap_err();
+    let error = it.objects().patch(&key(), &other_port, false, &kim()).await.unwrap_err();
     assert!(error.to_string().contains("`8081` bypasses"), "{error}");
 
-    let mut file = it.get(&key(), true).await.unwrap().definition;
-    let error = it.apply(&file.to_string(), "web.json", false, &kim()).await.unwrap_err();
+    let mut file = it.objects().get(&key(), true).await.unwrap().definition;
+    let error = it.objects().apply(&file.to_string(), "web.json", false, &kim()).await.unwrap_err();
     assert!(error.to_string().starts_with("web.json:1:"), "{error}");
 
     file["spec"]["stanby"] = json!({});
-    assert_eq!(it.remove(&file.to_string(), "t", &kim()).await.unwrap().deleted, [key()]);
-    assert!(it.stored_hazards().unwrap().is_empty());
+    assert_eq!(it.objects().remove(&file.to_string(), "t", &kim()).await.unwrap().deleted, [key()]);
+    assert!(it.objects().stored_hazards().unwrap().is_empty());
 }
 
 #[tokio::test]
 async fn a_stored_target_says_that_it_is_unverified_until_its_file_is_applied() {
     let routes = json!([{"host": "a.test", "target": "nas.lan:443", "protocol": "https"}]);
     let it = stored_with(&json!({"routes": routes})).await;
-    let shown = async || it.get(&key(), true).await.unwrap().definition;
+    let shown = async || it.objects().get(&key(), true).await.unwrap().definition;
     assert_eq!(shown().await["spec"]["routes"][0]["verify"], false);
 
-    it.patch(&key(), &json!({"spec": {"replicas": 2}}), false, &kim()).await.unwrap();
+    it.objects().patch(&key(), &json!({"spec": {"replicas": 2}}), false, &kim()).await.unwrap();
     let mut file = shown().await;
     assert_eq!(file["spec"]["routes"][0]["verify"], false);
 
     file["spec"]["routes"] = routes;
-    it.apply(&file.to_string(), "t", false, &kim()).await.unwrap();
+    it.objects().apply(&file.to_string(), "t", false, &kim()).await.unwrap();
     assert_eq!(shown().await["spec"]["routes"][0]["verify"], true);
 }
 
@@ -72,12 +72,12 @@ async fn an_empty_password_is_refused_once_a_route_uses_it() {
 
     let it = stored_with(&route("staff")["spec"]).await;
     for accepted in [login("staff", "secret"), login("git", "")] {
-        it.apply(&accepted, "t", false, &kim()).await.unwrap();
+        it.objects().apply(&accepted, "t", false, &kim()).await.unwrap();
     }
-    assert!(it.stored_hazards().unwrap().is_empty());
+    assert!(it.objects().stored_hazards().unwrap().is_empty());
 
-    let emptied = it.apply(&login("staff", ""), "t", false, &kim()).await;
-    let rerouted = it.patch(&key(), &route("git"), false, &kim()).await;
+    let emptied = it.objects().apply(&login("staff", ""), "t", false, &kim()).await;
+    let rerouted = it.objects().patch(&key(), &route("git"), false, &kim()).await;
     for error in [emptied.unwrap_err(), rerouted.unwrap_err()] {
         assert!(error.to_string().contains("`a.test` needs no password"), "{error}");
     }
@@ -92,7 +92,7 @@ async fn a_patch_with_an_octal_mode_as_a_decimal_number_is_refused() {
         json!({"spec": {"resources": [file]}})
     };
 
-    let error = it.patch(&key(), &patch(json!(600)), false, &kim()).await.unwrap_err();
+    let error = it.objects().patch(&key(), &patch(json!(600)), false, &kim()).await.unwrap_err();
     assert!(error.to_string().contains("600 is the file mode 01130"), "{error}");
-    it.patch(&key(), &patch(json!("0600")), false, &kim()).await.unwrap();
+    it.objects().patch(&key(), &patch(json!("0600")), false, &kim()).await.unwrap();
 }

@@ -18,14 +18,15 @@ fn key(name: &str) -> ObjectKey {
 
 /// Applies the text and returns the warnings.
 async fn apply(it: &Fixture, text: &str) -> Vec<String> {
-    let applied = it.apply(text, "1.yaml", false, &kim()).await.unwrap();
+    let applied = it.objects().apply(text, "1.yaml", false, &kim()).await.unwrap();
     applied.warnings.into_iter().map(|it| it.message).collect()
 }
 
 async fn check_refused(it: &Fixture, text: &str, why: &str) {
     let revision = it.revision();
     for dry_run in [true, false] {
-        let error = it.apply(text, "1.yaml", dry_run, &kim()).await.unwrap_err().to_string();
+        let error =
+            it.objects().apply(text, "1.yaml", dry_run, &kim()).await.unwrap_err().to_string();
         assert!(error.contains(why), "{error}");
     }
     assert_eq!(it.revision(), revision);
@@ -43,10 +44,11 @@ async fn a_route_has_one_owner_until_it_is_released() {
     apply(&it, &object("api", "routes: [shop.test/api]")).await;
 
     apply(&it, &(object("b", shop) + &object("a", none))).await;
-    let undo = it.change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim()).await;
+    let undo =
+        it.releases().change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim()).await;
     let error = undo.unwrap_err().to_string();
     assert!(error.contains("belongs to `containers/g/b`"), "{error}");
-    it.delete(&key("b"), None, &kim()).await.unwrap();
+    it.objects().delete(&key("b"), None, &kim()).await.unwrap();
     apply(&it, &object("c", shop)).await;
 }
 
@@ -55,7 +57,7 @@ async fn one_of_several_concurrent_claims_wins() {
     let it = control().await;
     let texts: Vec<String> = (0..8).map(|n| object(&format!("o{n}"), "routes: [a.test]")).collect();
     let actor = kim();
-    let applies = texts.iter().map(|text| it.apply(text, "1.yaml", false, &actor));
+    let applies = texts.iter().map(|text| it.objects().apply(text, "1.yaml", false, &actor));
     let results = futures_util::future::join_all(applies).await;
     assert_eq!(results.iter().filter(|it| it.is_ok()).count(), 1);
 }
@@ -65,7 +67,7 @@ async fn a_request_with_more_routes_than_fit_a_transaction_is_applied() {
     let it = control().await;
     let many = (0..700).map(|n| object(&format!("o{n}"), &format!("routes: [h{n}.test]")));
     apply(&it, &many.collect::<String>()).await;
-    assert_eq!(it.objects().await.unwrap().objects.len(), 700);
+    assert_eq!(it.objects().snapshot().await.unwrap().objects.len(), 700);
 }
 
 #[tokio::test]
@@ -106,7 +108,7 @@ async fn apply_says_who_answers_on_a_shared_port() {
     let ingress = "ports: [{container: 80-81, host: 8080-8081, mode: ingress}]";
     assert!(apply(&it, &object("host", "ports: ['8080:80']")).await.is_empty());
     assert!(apply(&it, &object("other", "ports: ['8080:80']")).await.is_empty());
-    it.delete(&key("other"), None, &kim()).await.unwrap();
+    it.objects().delete(&key("other"), None, &kim()).await.unwrap();
     for (name, count) in [("z", 1), ("a", 2)] {
         let warnings = apply(&it, &object(name, ingress)).await;
         assert_eq!(warnings.len(), count, "{warnings:?}");
@@ -114,7 +116,8 @@ async fn apply_says_who_answers_on_a_shared_port() {
         assert!(warnings[0].ends_with("other nodes lead to `containers/g/z`"), "{warnings:?}");
     }
     assert!(apply(&it, &object("a", &format!("tag: '2', {ingress}"))).await.is_empty());
-    let preview = it.apply(&object("b", "ports: ['8081:80']"), "1.yaml", true, &kim()).await;
+    let preview =
+        it.objects().apply(&object("b", "ports: ['8081:80']"), "1.yaml", true, &kim()).await;
     assert_eq!(preview.unwrap().displaced, [key("z")]);
 }
 
@@ -145,10 +148,10 @@ async fn an_own_certificate_must_fit_its_route_and_stays_while_it_is_used() {
     apply(&it, &(site("b.org") + &certkey("b.org", 3000, true))).await;
 
     let own = ObjectKey::new(Kind::Certkey, "g", "own");
-    let error = it.delete(&own, None, &kim()).await.unwrap_err();
+    let error = it.objects().delete(&own, None, &kim()).await.unwrap_err();
     assert_eq!(error.to_string(), "`certkey/g/own` is used by `containers/g/a`");
     apply(&it, &object("a", "routes: [b.org]")).await;
-    it.delete(&own, None, &kim()).await.unwrap();
+    it.objects().delete(&own, None, &kim()).await.unwrap();
 }
 
 /// Returns a cluster whose only node can forward ports.
@@ -170,9 +173,9 @@ async fn modes(it: &Fixture, name: &str, ports: &str, more: &str) -> String {
     let ports: Vec<String> = ports.split(' ').map(port).collect();
     let text = object(name, &format!("ports: [{}], {more}", ports.join(", ")));
     apply(it, &text).await;
-    let again = it.apply(&text, "1.yaml", true, &kim()).await.unwrap();
+    let again = it.objects().apply(&text, "1.yaml", true, &kim()).await.unwrap();
     assert_eq!(again.results[0].action, smr_wire::ApplyAction::Unchanged);
-    let stored = it.get(&key(name), false).await.unwrap().definition;
+    let stored = it.objects().get(&key(name), false).await.unwrap().definition;
     let stored = stored["spec"]["ports"].as_array().unwrap().iter();
     stored.map(|port| port["mode"].as_str().unwrap_or("-")).collect::<Vec<_>>().join(" ")
 }
@@ -193,9 +196,12 @@ async fn a_new_object_gets_ingress_ports_where_they_are_possible_and_useful() {
     for (index, (ports, more, expected)) in cases.into_iter().enumerate() {
         assert_eq!(modes(&it, &format!("o{index}"), ports, more).await, expected, "{ports} {more}");
     }
-    it.put_node(&smr_model::NodeStatus { engine_ready: true, ..node_status(1) }).await.unwrap();
+    it.nodes()
+        .put_node(&smr_model::NodeStatus { engine_ready: true, ..node_status(1) })
+        .await
+        .unwrap();
     let text = object("several", "replicas: 2, ports: [{container: 80, host: 8000, mode: auto}]");
-    let plan = it.plan(&text, "1.yaml", &kim()).await.unwrap();
+    let plan = it.replicas().plan(&text, "1.yaml", &kim()).await.unwrap();
     let nodes: Vec<_> = plan.replicas.iter().map(|it| it.node_id).collect();
     assert_eq!((nodes, plan.warnings.len()), (vec![Some(1); 2], 0), "{plan:?}");
 
@@ -206,11 +212,15 @@ async fn a_new_object_gets_ingress_ports_where_they_are_possible_and_useful() {
 async fn a_port_that_an_external_network_would_keep_private_needs_an_address() {
     let it = forwarding_node().await;
     let host_bindings = [("private".to_owned(), [127, 0, 0, 1].into())].into();
-    it.put_node(&smr_model::NodeStatus { host_bindings, ..node_status(1) }).await.unwrap();
+    it.nodes().put_node(&smr_model::NodeStatus { host_bindings, ..node_status(1) }).await.unwrap();
     let plan = async |host: &str| {
         let port = format!("{{host: '{host}', container: 80, mode: auto}}");
         let text = object("web", &format!("ports: [{port}], networks: [{{name: private}}]"));
-        it.plan(&text, "1.yaml", &kim()).await.map(drop).map_err(smr_wire::ApiError::from)
+        it.replicas()
+            .plan(&text, "1.yaml", &kim())
+            .await
+            .map(drop)
+            .map_err(smr_wire::ApiError::from)
     };
 
     let refusal = format!("{:?}", plan("8080").await.unwrap_err());
@@ -239,12 +249,12 @@ async fn another_project_takes_a_served_port_only_if_its_file_says_so() {
         blog("8080", "auto", "").replace("80,", "80/udp,"),
         blog("8080", "auto", "") + &object("shop", "replicas: 1"),
     ] {
-        it.apply(&text, "1.yaml", true, &kim()).await.expect(&text);
+        it.objects().apply(&text, "1.yaml", true, &kim()).await.expect(&text);
     }
-    it.set_stopped("g", "shop", true, &kim()).await.unwrap();
+    it.replicas().set_stopped("g", "shop", true, &kim()).await.unwrap();
     apply(&it, &blog("8080", "auto", "")).await;
     // Projects that share the port already can still change.
-    it.set_stopped("g", "shop", false, &kim()).await.unwrap();
+    it.replicas().set_stopped("g", "shop", false, &kim()).await.unwrap();
     apply(&it, &blog("8080", "auto", "").replace("80,", "81,")).await;
 }
 
@@ -253,7 +263,7 @@ async fn a_stored_object_keeps_its_port_mode_until_it_names_another() {
     let it = forwarding_node().await;
     apply(&it, &object("old", "ports: ['81:80']")).await;
     assert_eq!(modes(&it, "old", "81>80", "").await, "-");
-    assert_eq!(it.get(&key("old"), false).await.unwrap().generation, 1);
+    assert_eq!(it.objects().get(&key("old"), false).await.unwrap().generation, 1);
     assert_eq!(modes(&it, "old", "82>80 83>90", "tag: '2'").await, "- -");
     assert_eq!(modes(&it, "old", "82>80>ingress 83>90", "").await, "ingress -");
     assert_eq!(modes(&it, "old", "82>80 83>90 84>91", "").await, "ingress - ingress");
@@ -286,9 +296,12 @@ async fn a_rollback_keeps_every_kind_of_guard() {
         let guarded = format!("tag: '2', routes: [{{host: a.test, {guard}: {value}}}]");
         apply(&it, &object("a", &guarded)).await;
 
-        it.change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim()).await.unwrap();
+        it.releases()
+            .change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim())
+            .await
+            .unwrap();
 
-        let spec = it.get(&key("a"), false).await.unwrap().definition["spec"].take();
+        let spec = it.objects().get(&key("a"), false).await.unwrap().definition["spec"].take();
         assert_eq!(spec["tag"], "1");
         assert!(spec["routes"][0].get(guard).is_some(), "`{guard}` is gone: {spec}");
     }
@@ -303,12 +316,16 @@ async fn a_rollback_keeps_the_guard_of_a_path_that_had_no_route() {
         &object("a", "tag: '2', routes: [a.test, {host: a.test, path: /admin, allow: [10.0.0.1]}]"),
     )
     .await;
-    let routes =
-        async || it.get(&key("a"), false).await.unwrap().definition["spec"]["routes"].take();
+    let routes = async || {
+        it.objects().get(&key("a"), false).await.unwrap().definition["spec"]["routes"].take()
+    };
     let guarded = routes().await;
     assert!(guarded[1].get("auth").is_none());
-    let undo =
-        it.change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim()).await.unwrap();
+    let undo = it
+        .releases()
+        .change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim())
+        .await
+        .unwrap();
     assert!(undo.warnings.iter().any(|it| it.message.contains("`a.test/admin` keeps its guard")));
     assert_eq!(routes().await, guarded);
 }
@@ -338,7 +355,10 @@ async fn a_rollback_keeps_the_guard_of_a_renamed_host() {
     let it = control().await;
     apply(&it, &object("a", "routes: [a.test]")).await;
     apply(&it, &object("a", "tag: '2', routes: [{host: b.test, allow: [10.0.0.1]}]")).await;
-    let undo =
-        it.change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim()).await.unwrap();
+    let undo = it
+        .releases()
+        .change_rollout("g", "a", smr_wire::RolloutAction::Undo, None, &kim())
+        .await
+        .unwrap();
     assert!(undo.warnings.iter().any(|it| it.message.contains("`a.test` keeps its guard")));
 }

@@ -33,7 +33,7 @@ async fn network() -> Fixture {
 }
 
 async fn kinds(it: &Control) -> Vec<String> {
-    let events = it.events(&EventQuery::default()).await.unwrap().items;
+    let events = it.events().list(&EventQuery::default()).await.unwrap().items;
     events.into_iter().map(|event| format!("{}: {}", event.kind, event.message)).collect()
 }
 
@@ -131,7 +131,7 @@ async fn a_range_is_validated_and_changed_once() {
     let objects = "kind: containers\nmeta: {group: g, name: web}\nspec: {image: web, tag: \"1\", replicas: 2, \
                    networks: [{group: internal, name: cluster}]}\n---\n\
                    kind: network\nmeta: {group: g, name: lan}\nspec: {ipv4AddressPool: 10.20.9.0/24}\n";
-    it.apply(objects, "1.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(objects, "1.yaml", false, &kim()).await.unwrap();
     let judged =
         it.network().plan_range_change("10.30.0.0/16".parse().unwrap(), Some(25)).await.unwrap();
     assert_eq!(
@@ -140,7 +140,7 @@ async fn a_range_is_validated_and_changed_once() {
     );
     let mut there = status("web", 1);
     there.container_id = "abc".to_owned();
-    it.report(Report { put: vec![there], ..Report::default() }).await.unwrap();
+    it.replicas().report(Report { put: vec![there], ..Report::default() }).await.unwrap();
     let judged = it.network().plan_range_change(range, None).await.unwrap();
     let text = it.network().change_network(&judged, &kim()).await.unwrap_err().to_string();
     assert!(
@@ -149,11 +149,11 @@ async fn a_range_is_validated_and_changed_once() {
     );
     assert!(text.contains("`g/web` (1 container)"), "{text}");
 
-    it.remove(objects, "1.yaml", &kim()).await.unwrap();
+    it.objects().remove(objects, "1.yaml", &kim()).await.unwrap();
     let early = it.network().plan_range_change(range, Some(25)).await.unwrap();
     let other =
         "kind: network\nmeta: {group: g, name: lan}\nspec: {ipv4AddressPool: 10.40.9.0/24}\n";
-    it.apply(other, "2.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(other, "2.yaml", false, &kim()).await.unwrap();
     let late = it.network().change_network(&early, &kim()).await.unwrap_err();
     assert!(matches!(late, smr_control::Error::Contended { .. }), "made meanwhile: {late}");
     let judged = it.network().plan_range_change(range, Some(25)).await.unwrap();

@@ -33,11 +33,11 @@ async fn the_first_node_bootstraps_the_cluster_once() {
     assert_eq!(registered(again).epoch, 2);
     assert_eq!(it.cluster_id().unwrap().unwrap(), id);
 
-    let status = it.cluster_status().await.unwrap();
+    let status = it.nodes().cluster_status().await.unwrap();
     assert_eq!((status.id, status.leader, status.quorum), (id, Some(1), 1));
     assert_eq!((status.voters, status.learners), (vec![1], vec![]));
     assert!(status.members[0].leader);
-    let events = it.events(&Default::default()).await.unwrap().items;
+    let events = it.events().list(&Default::default()).await.unwrap().items;
     let kinds: Vec<_> = events.iter().map(|event| event.kind.as_str()).collect();
     assert_eq!(kinds, ["cluster_created", "node_started"]);
     assert_eq!(events[0].object.to_string(), "custom/node/node-1");
@@ -116,10 +116,10 @@ async fn an_administrator_admits_nodes_with_small_ids() {
     let credentials = credentials(&two, &answer);
     let identity = credentials.identity();
     assert_eq!((identity.node_id, identity.role), (Some(2), Role::Node));
-    let member = it.member(2).unwrap().unwrap();
+    let member = it.nodes().member(2).unwrap().unwrap();
     assert_eq!((member.key_id.clone(), member.epoch), (two.key.id(), 0));
-    assert_eq!(it.find_member("node-2").unwrap(), member);
-    assert_eq!(it.find_member("2").unwrap(), member);
+    assert_eq!(it.nodes().find_member("node-2").unwrap(), member);
+    assert_eq!(it.nodes().find_member("2").unwrap(), member);
 
     // After a lost response, a retry with the same key gets the same id.
     let again = join(&it, &two, &admin()).await.unwrap();
@@ -141,7 +141,7 @@ async fn an_administrator_admits_nodes_with_small_ids() {
     for _ in 0..2 {
         registered(it.admin().register_member(2, &moved).await.unwrap());
     }
-    assert_eq!(it.member(2).unwrap().unwrap().peer, "192.0.2.77:9212");
+    assert_eq!(it.nodes().member(2).unwrap().unwrap().peer, "192.0.2.77:9212");
     moved.instance = "copy".to_owned();
     let copy = refused(it.admin().register_member(2, &moved).await.unwrap());
     assert_eq!(copy, RegistrationRefused::Copy { id: 2, mine: 2, seen: 2 });
@@ -208,9 +208,9 @@ async fn a_single_use_token_admits_one_of_two_at_once() {
     assert_eq!(error.code(), Code::Forbidden);
     let id = &made.info.id;
     assert_eq!(error.to_string(), format!("join token `{id}` has reached its usage limit (1)"));
-    assert_eq!(it.members().unwrap().len(), 2);
+    assert_eq!(it.nodes().members().unwrap().len(), 2);
     // The token's role overrides the requested one.
-    assert_eq!(it.member(answer.id).unwrap().unwrap().role, NodeRole::Worker);
+    assert_eq!(it.nodes().member(answer.id).unwrap().unwrap().role, NodeRole::Worker);
     // The winner may retry.
     assert_eq!(join(&it, &winner, &caller).await.unwrap().id, answer.id);
     let tokens = it.admin().tokens(now()).await.unwrap().items;
@@ -255,7 +255,7 @@ async fn a_token_of_another_cluster_or_another_serial_is_rejected() {
         let error = join(&it, &new, &identity("kim", role)).await.unwrap_err();
         assert_eq!(error.code(), Code::Forbidden, "{error}");
     }
-    assert_eq!(it.members().unwrap().len(), 1);
+    assert_eq!(it.nodes().members().unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -283,7 +283,7 @@ async fn invalid_join_requests_are_rejected() {
         assert_eq!(error.code(), Code::BadRequest, "{error}");
         assert!(error.to_string().contains(message), "{error}");
     }
-    assert_eq!(it.members().unwrap().len(), 1);
+    assert_eq!(it.nodes().members().unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -357,12 +357,15 @@ async fn a_binary_joins_unless_it_is_older_than_every_member() {
     let mut late = machine(Some("late"), "192.0.2.3");
     late.request.feature_level = PREVIOUS_LEVEL;
 
-    it.put_node(&node_status(1)).await.unwrap();
+    it.nodes().put_node(&node_status(1)).await.unwrap();
     let error = join(&it, &late, &admin()).await.unwrap_err();
     assert_eq!(error.code(), Code::Conflict, "{error}");
-    assert_eq!(it.members().unwrap().len(), 1);
+    assert_eq!(it.nodes().members().unwrap().len(), 1);
 
-    it.put_node(&NodeStatus { definitions: PREVIOUS_LEVEL, ..node_status(1) }).await.unwrap();
+    it.nodes()
+        .put_node(&NodeStatus { definitions: PREVIOUS_LEVEL, ..node_status(1) })
+        .await
+        .unwrap();
     join(&it, &late, &admin()).await.unwrap();
 }
 
@@ -376,10 +379,10 @@ async fn a_new_field_is_refused_while_a_member_has_the_previous_level() {
     let previous =
         smr_model::NodeStatus { definitions: smr_model::PREVIOUS_LEVEL, ..node_status(1) };
 
-    it.put_node(&previous).await.unwrap();
-    let error = it.apply(text, "f", false, &kim()).await.unwrap_err();
+    it.nodes().put_node(&previous).await.unwrap();
+    let error = it.objects().apply(text, "f", false, &kim()).await.unwrap_err();
     assert!(error.to_string().contains("uses `spec.preStop`, which node"), "{error}");
 
-    it.put_node(&node_status(1)).await.unwrap();
-    it.apply(text, "f", false, &kim()).await.unwrap();
+    it.nodes().put_node(&node_status(1)).await.unwrap();
+    it.objects().apply(text, "f", false, &kim()).await.unwrap();
 }

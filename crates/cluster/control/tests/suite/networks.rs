@@ -22,7 +22,7 @@ fn network(name: &str, spec: &str) -> String {
 }
 
 async fn apply(it: &Fixture, text: &str) -> Result<(), String> {
-    let applied = it.apply(text, "1.yaml", false, &kim()).await;
+    let applied = it.objects().apply(text, "1.yaml", false, &kim()).await;
     applied.map(drop).map_err(|error| error.to_string())
 }
 

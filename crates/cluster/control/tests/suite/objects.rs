@@ -14,29 +14,39 @@ fn key(kind: Kind, name: &str) -> ObjectKey {
 #[tokio::test]
 async fn apply_creates_then_leaves_alone_then_updates() {
     let it = control().await;
-    let first = it.apply(&configuration("a", "one"), "a.yaml", false, &kim()).await.unwrap();
+    let first =
+        it.objects().apply(&configuration("a", "one"), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!(first.results[0].action, ApplyAction::Created);
     assert_eq!(first.results[0].generation, 1);
 
-    let again = it.apply(&configuration("a", "one"), "a.yaml", false, &kim()).await.unwrap();
+    let again =
+        it.objects().apply(&configuration("a", "one"), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!(again.results[0].action, ApplyAction::Unchanged);
     assert_eq!(again.revision, first.revision, "what is the same is not written");
 
-    let dry = it.apply(&configuration("a", "two"), "a.yaml", true, &kim()).await.unwrap();
+    let dry = it.objects().apply(&configuration("a", "two"), "a.yaml", true, &kim()).await.unwrap();
     assert_eq!(dry.results[0].action, ApplyAction::Updated);
     assert_eq!(dry.revision, first.revision, "a dry run writes nothing");
 
-    let second = it.apply(&configuration("a", "two"), "a.yaml", false, &kim()).await.unwrap();
+    let second =
+        it.objects().apply(&configuration("a", "two"), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!(second.results[0].generation, 2);
     let change = &second.results[0].changes[0];
     assert_eq!((change.op.as_str(), change.path.as_str()), ("replace", "spec.data.k"));
     assert_eq!((change.old.clone(), change.new.clone()), (Some(json!("one")), Some(json!("two"))));
 
-    let object = it.get(&key(Kind::Configuration, "a"), false).await.unwrap();
+    let object = it.objects().get(&key(Kind::Configuration, "a"), false).await.unwrap();
     assert_eq!(object.revision, second.revision);
     assert!(object.updated >= object.created);
-    let kinds: Vec<String> =
-        it.events(&Default::default()).await.unwrap().items.into_iter().map(|e| e.kind).collect();
+    let kinds: Vec<String> = it
+        .events()
+        .list(&Default::default())
+        .await
+        .unwrap()
+        .items
+        .into_iter()
+        .map(|e| e.kind)
+        .collect();
     assert_eq!(kinds, ["applied", "changed"]);
 }
 
@@ -46,7 +56,7 @@ async fn an_error_in_one_document_changes_nothing() {
     let before = it.revision();
     let body =
         configuration("a", "x") + "kind: configuration\nmeta: {group: g}\nspec: {data: {}}\n";
-    let error = it.apply(&body, "b.yaml", false, &kim()).await.unwrap_err();
+    let error = it.objects().apply(&body, "b.yaml", false, &kim()).await.unwrap_err();
     assert_eq!(error.code(), Code::Invalid);
     let Error::Invalid { details } = error else { panic!("{error}") };
     assert_eq!(details[0].file, "b.yaml");
@@ -54,10 +64,10 @@ async fn an_error_in_one_document_changes_nothing() {
     assert!(details[0].line > 0);
 
     let body = configuration("a", "x") + &configuration("a", "y");
-    let message = it.apply(&body, "c.yaml", false, &kim()).await.unwrap_err().to_string();
+    let message = it.objects().apply(&body, "c.yaml", false, &kim()).await.unwrap_err().to_string();
     assert!(message.contains("`configuration/g/a` is defined twice"), "{message}");
 
-    let empty = it.apply("---\n# nothing\n", "d.yaml", false, &kim()).await.unwrap_err();
+    let empty = it.objects().apply("---\n# nothing\n", "d.yaml", false, &kim()).await.unwrap_err();
     assert!(matches!(empty, Error::NoDocuments), "{empty}");
     assert_eq!(it.revision(), before);
 }
@@ -67,7 +77,7 @@ async fn warnings_are_reported_along_with_errors() {
     let it = control().await;
     let body =
         "kind: containers\nmeta: {group: g, name: web}\nspec:\n  picture: web\n  colour: red\n";
-    let error = it.apply(body, "w.yaml", false, &kim()).await.unwrap_err();
+    let error = it.objects().apply(body, "w.yaml", false, &kim()).await.unwrap_err();
     assert_eq!(error.to_string(), "w.yaml:4:3: spec.image: is missing");
     let Error::Invalid { details } = error else { panic!() };
     let messages: Vec<_> = details.iter().map(|d| (d.line, d.message.as_str())).collect();
@@ -83,7 +93,8 @@ async fn a_template_error_is_reported_with_its_position() {
     let data = "kind: configuration\nmeta: {group: g, name: c}\nspec:\n  data:\n    \
                 a.conf: (( nope ))\n";
     let body = configuration("a", "x") + web + "---\n" + data;
-    let Err(Error::Invalid { details }) = it.apply(&body, "t.yaml", false, &kim()).await else {
+    let Err(Error::Invalid { details }) = it.objects().apply(&body, "t.yaml", false, &kim()).await
+    else {
         panic!()
     };
     let places: Vec<_> = details.iter().map(|d| (d.line, d.column, d.path.as_str())).collect();
@@ -102,12 +113,12 @@ async fn many_documents_are_one_transaction() {
     let it = control().await;
     let before = it.revision();
     let body: String = (0..450).map(|n| configuration(&format!("c{n}"), "x")).collect();
-    let applied = it.apply(&body, "many.yaml", false, &kim()).await.unwrap();
+    let applied = it.objects().apply(&body, "many.yaml", false, &kim()).await.unwrap();
     assert_eq!(applied.results.len(), 450);
     assert_eq!(applied.revision, before + 1);
 
     let body: String = (0..2500).map(|n| configuration(&format!("c{n}"), "y")).collect();
-    let applied = it.apply(&body, "more.yaml", false, &kim()).await.unwrap();
+    let applied = it.objects().apply(&body, "more.yaml", false, &kim()).await.unwrap();
     assert_eq!(applied.results.len(), 2500);
     assert_eq!(applied.revision, before + 4);
     let updated = applied.results.iter().filter(|r| r.action == ApplyAction::Updated);
@@ -118,29 +129,35 @@ async fn many_documents_are_one_transaction() {
 async fn secrets_are_encrypted_masked_and_revealed_on_request() {
     let Fixture { control: it, dir } = control().await;
     let s = key(Kind::Secret, "s");
-    it.apply(&secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
     let raw = it.store().list("/smr/").unwrap();
     for kv in raw.kvs {
         assert!(!String::from_utf8_lossy(&kv.value).contains("hunter2"), "{} has it", kv.key);
     }
-    let masked = it.get(&s, false).await.unwrap();
+    let masked = it.objects().get(&s, false).await.unwrap();
     assert_eq!(masked.definition["spec"]["data"], json!({"password": "******", "user": "******"}));
-    assert_eq!(it.get(&s, true).await.unwrap().definition["spec"]["data"]["password"], "hunter2");
+    assert_eq!(
+        it.objects().get(&s, true).await.unwrap().definition["spec"]["data"]["password"],
+        "hunter2"
+    );
 
-    let again = it.apply(&secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
+    let again = it.objects().apply(&secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
     assert_eq!(again.results[0].action, ApplyAction::Unchanged, "compared by value, not as sealed");
-    let changed = it.apply(&secret("hunter3"), "s.yaml", false, &kim()).await.unwrap();
+    let changed = it.objects().apply(&secret("hunter3"), "s.yaml", false, &kim()).await.unwrap();
     let text = serde_json::to_string(&changed).unwrap();
     assert!(text.contains("spec.data.password") && !text.contains("hunter"), "{text}");
 
     // The agent sees the value, also after a restart.
-    let objects = it.objects().await.unwrap().objects;
+    let objects = it.objects().snapshot().await.unwrap().objects;
     let smr_model::Spec::Secret(spec) = &objects[0].definition.spec else { panic!() };
     assert_eq!(spec.data["password"], "hunter3");
     it.store().shutdown().await;
     drop(it);
     let it = open(&dir).await;
-    assert_eq!(it.get(&s, true).await.unwrap().definition["spec"]["data"]["password"], "hunter3");
+    assert_eq!(
+        it.objects().get(&s, true).await.unwrap().definition["spec"]["data"]["password"],
+        "hunter3"
+    );
 }
 
 #[tokio::test]
@@ -148,9 +165,10 @@ async fn a_patch_cannot_read_a_secret_as_another_kind() {
     let it = control().await;
     // Parsed as a template, this value would cause an error that quotes it.
     let body = "kind: secret\nmeta: {group: g, name: s}\nspec: {data: {k: '((hunter2 ))'}}\n";
-    it.apply(body, "s.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(body, "s.yaml", false, &kim()).await.unwrap();
     for patch in [json!({"kind": "configuration"}), json!({"kind": null}), json!({"kind": 1})] {
-        let error = it.patch(&key(Kind::Secret, "s"), &patch, true, &kim()).await.unwrap_err();
+        let error =
+            it.objects().patch(&key(Kind::Secret, "s"), &patch, true, &kim()).await.unwrap_err();
         assert_eq!(error.code(), Code::Invalid);
         assert!(!format!("{error} {error:?}").contains("hunter2"), "{error:?}");
     }
@@ -160,12 +178,12 @@ async fn a_patch_cannot_read_a_secret_as_another_kind() {
 async fn a_masked_value_applied_again_keeps_the_stored_one() {
     let it = control().await;
     let s = key(Kind::Secret, "s");
-    let new = it.apply(&secret("'******'"), "s.yaml", false, &kim()).await.unwrap_err();
+    let new = it.objects().apply(&secret("'******'"), "s.yaml", false, &kim()).await.unwrap_err();
     assert!(new.to_string().contains("is a placeholder for a masked value"), "{new}");
-    it.apply(&secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&secret("hunter2"), "s.yaml", false, &kim()).await.unwrap();
     let edited = secret("'******'").replace("root", "admin");
-    it.apply(&edited, "s.yaml", false, &kim()).await.unwrap();
-    let data = it.get(&s, true).await.unwrap().definition["spec"]["data"].clone();
+    it.objects().apply(&edited, "s.yaml", false, &kim()).await.unwrap();
+    let data = it.objects().get(&s, true).await.unwrap().definition["spec"]["data"].clone();
     assert_eq!(data, json!({"password": "hunter2", "user": "admin"}));
 }
 
@@ -174,7 +192,7 @@ async fn registry_credentials_are_encrypted_too() {
     let it = control().await;
     let body =
         containers("g", "web").replace("image: web", "registryAuth: a2ltOnNlY3JldA==, image: web");
-    it.apply(&body, "c.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&body, "c.yaml", false, &kim()).await.unwrap();
     for kv in it.store().list("/smr/").unwrap().kvs {
         assert!(
             !String::from_utf8_lossy(&kv.value).contains("a2ltOnNlY3JldA=="),
@@ -182,9 +200,9 @@ async fn registry_credentials_are_encrypted_too() {
             kv.key
         );
     }
-    let shown = it.get(&key(Kind::Containers, "web"), false).await.unwrap().definition;
+    let shown = it.objects().get(&key(Kind::Containers, "web"), false).await.unwrap().definition;
     assert_eq!(shown["spec"]["registryAuth"], "******");
-    let again = it.apply(&body, "c.yaml", false, &kim()).await.unwrap();
+    let again = it.objects().apply(&body, "c.yaml", false, &kim()).await.unwrap();
     assert_eq!(again.results[0].action, ApplyAction::Unchanged);
 }
 
@@ -195,18 +213,21 @@ async fn a_token_in_the_address_of_a_repository_is_not_shown() {
         format!("kind: gitops\nmeta: {{group: g, name: app}}\nspec: {{repoURL: '{address}'}}\n")
     };
     let (address, shown) = ("https://t0ken@host/app", "https://******@host/app");
-    it.apply(&body(address), "a.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&body(address), "a.yaml", false, &kim()).await.unwrap();
     let app = key(Kind::Gitops, "app");
-    let stored =
-        async |reveal| it.get(&app, reveal).await.unwrap().definition["spec"]["repoURL"].clone();
+    let stored = async |reveal| {
+        it.objects().get(&app, reveal).await.unwrap().definition["spec"]["repoURL"].clone()
+    };
     assert_eq!((stored(false).await, stored(true).await), (shown.into(), address.into()));
-    assert_eq!(it.gitops_of("g", "app").await.unwrap().repository, shown);
+    assert_eq!(it.projects().gitops_of("g", "app").await.unwrap().repository, shown);
     // A masked URL can be applied again, but not with a different server.
-    let again = it.apply(&body(shown), "a.yaml", false, &kim()).await.unwrap();
+    let again = it.objects().apply(&body(shown), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!(again.results[0].action, ApplyAction::Unchanged);
-    let other = it.apply(&body("https://******@other/app"), "a.yaml", false, &kim()).await;
+    let other =
+        it.objects().apply(&body("https://******@other/app"), "a.yaml", false, &kim()).await;
     assert_eq!(other.unwrap_err().code(), Code::Invalid);
-    let changed = it.apply(&body("https://n3w@host/app"), "a.yaml", true, &kim()).await.unwrap();
+    let changed =
+        it.objects().apply(&body("https://n3w@host/app"), "a.yaml", true, &kim()).await.unwrap();
     let changes = serde_json::to_string(&changed.results[0].changes).unwrap();
     assert!(changes.contains("spec.repoURL") && !changes.contains("t0ken"), "{changes}");
     assert!(!changes.contains("n3w"), "{changes}");
@@ -216,14 +237,16 @@ async fn a_token_in_the_address_of_a_repository_is_not_shown() {
 async fn patch_is_validated_like_apply() {
     let it = control().await;
     let web = key(Kind::Containers, "web");
-    it.apply(&containers("g", "web"), "c.yaml", false, &kim()).await.unwrap();
-    let patched = it.patch(&web, &json!({"spec": {"replicas": 5}}), false, &kim()).await.unwrap();
+    it.objects().apply(&containers("g", "web"), "c.yaml", false, &kim()).await.unwrap();
+    let patched =
+        it.objects().patch(&web, &json!({"spec": {"replicas": 5}}), false, &kim()).await.unwrap();
     assert_eq!(patched.results[0].changes[0].path, "spec.replicas");
     for bad in [json!({"spec": {"image": null}}), json!({"meta": {"name": "other"}}), json!([1])] {
-        let error = it.patch(&web, &bad, false, &kim()).await.unwrap_err();
+        let error = it.objects().patch(&web, &bad, false, &kim()).await.unwrap_err();
         assert_eq!(error.code(), Code::Invalid, "{bad}: {error}");
     }
-    let missing = it.patch(&key(Kind::Containers, "nope"), &json!({}), false, &kim()).await;
+    let missing =
+        it.objects().patch(&key(Kind::Containers, "nope"), &json!({}), false, &kim()).await;
     assert_eq!(missing.unwrap_err().to_string(), "object `containers/g/nope` does not exist");
 }
 
@@ -235,32 +258,37 @@ async fn users_can_change_owned_objects_and_other_owners_cannot() {
         let repository = format!(
             "kind: gitops\nmeta: {{group: g, name: {name}}}\nspec: {{repoURL: 'https://host/{name}'}}\n"
         );
-        it.apply(&repository, "r.yaml", false, &kim()).await.unwrap();
+        it.objects().apply(&repository, "r.yaml", false, &kim()).await.unwrap();
     }
     let parsed = smr_model::parse(&configuration("a", "x"), &"a.yaml".into());
     let definitions = vec![parsed.documents[0].definition.clone()];
-    it.apply_request(owned_by(&owner, definitions.clone()), &kim()).await.unwrap();
+    it.objects().apply_request(owned_by(&owner, definitions.clone()), &kim()).await.unwrap();
 
-    let changed = it.apply(&configuration("a", "y"), "a.yaml", false, &kim()).await.unwrap();
+    let changed =
+        it.objects().apply(&configuration("a", "y"), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!(changed.results[0].action, ApplyAction::Updated);
     let warning = &changed.warnings[0].message;
     assert!(warning.starts_with("`configuration/g/a` is managed by `gitops/g/repo`"), "{warning}");
     let a = key(Kind::Configuration, "a");
     // The repository still owns the object and reverts the change.
-    let same = it.apply(&configuration("a", "y"), "a.yaml", false, &kim()).await.unwrap();
+    let same = it.objects().apply(&configuration("a", "y"), "a.yaml", false, &kim()).await.unwrap();
     assert_eq!((same.results[0].action, same.warnings.len()), (ApplyAction::Unchanged, 0));
-    let back = it.apply_request(owned_by(&owner, definitions.clone()), &kim()).await.unwrap();
+    let back =
+        it.objects().apply_request(owned_by(&owner, definitions.clone()), &kim()).await.unwrap();
     assert_eq!(back.results[0].action, ApplyAction::Updated);
 
     let other = Owner { name: "other".to_owned(), ..owner.clone() };
-    let refused = it.apply_request(owned_by(&other, definitions.clone()), &kim()).await;
+    let refused = it.objects().apply_request(owned_by(&other, definitions.clone()), &kim()).await;
     assert_eq!(
         refused.unwrap_err().to_string(),
         "object has owner - direct modification not allowed \
          (`configuration/g/a` belongs to `gitops/g/repo`)"
     );
-    assert_eq!(it.delete(&a, Some(&other), &kim()).await.unwrap_err().code(), Code::Conflict);
-    let gone = it.delete(&a, None, &kim()).await.unwrap();
+    assert_eq!(
+        it.objects().delete(&a, Some(&other), &kim()).await.unwrap_err().code(),
+        Code::Conflict
+    );
+    let gone = it.objects().delete(&a, None, &kim()).await.unwrap();
     let warning = &gone.warnings[0].message;
     assert!(
         warning.contains("`gitops/g/repo` and will be recreated by the next sync"),
@@ -268,19 +296,20 @@ async fn users_can_change_owned_objects_and_other_owners_cannot() {
     );
 
     // No warning if the owner is deleted too, since nothing will recreate the object.
-    it.apply_request(owned_by(&owner, definitions), &kim()).await.unwrap();
+    it.objects().apply_request(owned_by(&owner, definitions), &kim()).await.unwrap();
     let both = vec![a, key(Kind::Gitops, "repo")];
-    assert!(it.delete_all(both, None, &kim()).await.unwrap().warnings.is_empty());
+    assert!(it.objects().delete_all(both, None, &kim()).await.unwrap().warnings.is_empty());
 }
 
 #[tokio::test]
 async fn containers_of_two_objects_never_share_names() {
     let it = control().await;
-    it.apply(&containers("a-b", "c"), "1.yaml", false, &kim()).await.unwrap();
-    let error = it.apply(&containers("a", "b-c"), "2.yaml", false, &kim()).await.unwrap_err();
+    it.objects().apply(&containers("a-b", "c"), "1.yaml", false, &kim()).await.unwrap();
+    let error =
+        it.objects().apply(&containers("a", "b-c"), "2.yaml", false, &kim()).await.unwrap_err();
     assert!(matches!(error, Error::NameTaken { .. }), "{error}");
     let both = containers("x", "y-z") + &containers("x-y", "z");
-    assert!(it.apply(&both, "3.yaml", false, &kim()).await.is_err());
+    assert!(it.objects().apply(&both, "3.yaml", false, &kim()).await.is_err());
 }
 
 #[tokio::test]
@@ -291,17 +320,18 @@ async fn a_container_name_has_one_holder_at_a_time() {
         )
     };
     let it = control().await;
-    let is_applied = async |body: String| match it.apply(&body, "f.yaml", false, &kim()).await {
-        Err(Error::NameTaken { .. }) => false,
-        result => result.map(|_| true).unwrap(),
-    };
+    let is_applied =
+        async |body: String| match it.objects().apply(&body, "f.yaml", false, &kim()).await {
+            Err(Error::NameTaken { .. }) => false,
+            result => result.map(|_| true).unwrap(),
+        };
     let (a, b) = tokio::join!(is_applied(named("a", "Db")), is_applied(named("b", "Db")));
     assert_ne!(a, b);
-    let holder = it.object_with_container_name("Db").unwrap().unwrap();
+    let holder = it.objects().object_with_container_name("Db").unwrap().unwrap();
     assert!(is_applied(named(&holder.name, "Other")).await && is_applied(named("c", "Db")).await);
     assert!(!is_applied(named("d", "Same") + &named("e", "Same")).await);
     assert!(!is_applied(named("d", "g-c-1")).await, "the name of a replica");
-    it.delete_all(vec![holder, key(Kind::Containers, "c")], None, &kim()).await.unwrap();
+    it.objects().delete_all(vec![holder, key(Kind::Containers, "c")], None, &kim()).await.unwrap();
     let left = it.scan(NAMES.query()).unwrap();
     assert!(left.kvs.is_empty());
 }
@@ -312,24 +342,26 @@ async fn networks_and_volumes_of_two_objects_never_share_an_engine_name() {
         format!("kind: network\nmeta: {{group: {group}, name: {name}}}\n---\n")
     };
     let it = control().await;
-    it.apply(&network("a", "front"), "1.yaml", false, &kim()).await.unwrap();
-    let error = it.apply(&network("b", "front"), "2.yaml", false, &kim()).await.unwrap_err();
+    it.objects().apply(&network("a", "front"), "1.yaml", false, &kim()).await.unwrap();
+    let error =
+        it.objects().apply(&network("b", "front"), "2.yaml", false, &kim()).await.unwrap_err();
     assert_eq!(
         error.to_string(),
         "`network/b/front` would map to the same Docker network as `network/a/front`"
     );
     let other_prefix = "prefix: traefik.io/v1\n".to_owned() + &network("a", "front");
-    assert!(it.apply(&other_prefix, "3.yaml", false, &kim()).await.is_err());
+    assert!(it.objects().apply(&other_prefix, "3.yaml", false, &kim()).await.is_err());
     let both = network("a", "back") + &network("b", "back");
-    assert!(it.apply(&both, "4.yaml", true, &kim()).await.is_err());
-    it.apply(&network("a", "front"), "1.yaml", false, &kim()).await.unwrap();
+    assert!(it.objects().apply(&both, "4.yaml", true, &kim()).await.is_err());
+    it.objects().apply(&network("a", "front"), "1.yaml", false, &kim()).await.unwrap();
     for name in ["bridge", "host", "none", "default"] {
-        let error = it.apply(&network("a", name), "5.yaml", false, &kim()).await.unwrap_err();
+        let error =
+            it.objects().apply(&network("a", name), "5.yaml", false, &kim()).await.unwrap_err();
         assert_eq!(error.code(), Code::Invalid, "{error}");
     }
     let volume = |group: &str, name: &str| network(group, name).replace("network", "volume");
-    it.apply(&volume("a-b", "c"), "6.yaml", false, &kim()).await.unwrap();
-    let error = it.apply(&volume("a", "b-c"), "7.yaml", false, &kim()).await.unwrap_err();
+    it.objects().apply(&volume("a-b", "c"), "6.yaml", false, &kim()).await.unwrap();
+    let error = it.objects().apply(&volume("a", "b-c"), "7.yaml", false, &kim()).await.unwrap_err();
     assert!(matches!(error, Error::NameTaken { .. }), "{error}");
 }
 
@@ -340,9 +372,9 @@ async fn lists_select_by_kind_group_prefix_and_labels() {
         .to_owned()
         + &configuration("a", "x")
         + "kind: network\nmeta: {group: h, name: n, labels: {tier: front}}\nspec: {driver: bridge}\n";
-    it.apply(&body, "l.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&body, "l.yaml", false, &kim()).await.unwrap();
     let names = async |query: ObjectQuery| {
-        let list = it.list(&query).await.unwrap();
+        let list = it.objects().list(&query).await.unwrap();
         list.items.into_iter().map(|o| o.key.name).collect::<Vec<_>>()
     };
     let all = ObjectQuery::default();
@@ -355,19 +387,21 @@ async fn lists_select_by_kind_group_prefix_and_labels() {
     assert_eq!(names(ObjectQuery { selector, ..all.clone() }).await, ["n"]);
     let selector = Some("!tier".to_owned());
     assert_eq!(names(ObjectQuery { selector, names: true, ..all.clone() }).await, ["a", "t"]);
-    let bad = it.list(&ObjectQuery { kind: Some("nope".into()), ..all }).await.unwrap_err();
+    let bad =
+        it.objects().list(&ObjectQuery { kind: Some("nope".into()), ..all }).await.unwrap_err();
     assert_eq!(bad.code(), Code::BadRequest);
 }
 
 #[tokio::test]
 async fn remove_reports_what_was_missing() {
     let it = control().await;
-    it.apply(&configuration("a", "x"), "a.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&configuration("a", "x"), "a.yaml", false, &kim()).await.unwrap();
     let body = configuration("a", "other") + &configuration("b", "x");
-    let removed = it.remove(&body, "r.yaml", &kim()).await.unwrap();
+    let removed = it.objects().remove(&body, "r.yaml", &kim()).await.unwrap();
     assert_eq!(removed.deleted, [key(Kind::Configuration, "a")]);
     assert_eq!(removed.missing, [key(Kind::Configuration, "b")]);
-    let again = it.delete(&key(Kind::Configuration, "a"), None, &kim()).await.unwrap_err();
+    let again =
+        it.objects().delete(&key(Kind::Configuration, "a"), None, &kim()).await.unwrap_err();
     assert_eq!(again.code(), Code::NotFound);
 }
 
@@ -386,20 +420,27 @@ async fn volumes_and_networks_stay_while_containers_use_them() {
     for (group, volume) in [("g", "dv"), ("g", "g-dv"), ("other", "g-dv")] {
         let it = control().await;
         let pack = STORAGE.to_owned() + &user_of_storage(group, volume);
-        it.apply(&pack, "p.yaml", false, &kim()).await.unwrap();
+        it.objects().apply(&pack, "p.yaml", false, &kim()).await.unwrap();
         let before = it.revision();
         for (kind, name) in [(Kind::Volume, "dv"), (Kind::Network, "net")] {
-            let error = it.delete(&key(kind, name), None, &kim()).await.unwrap_err();
+            let error = it.objects().delete(&key(kind, name), None, &kim()).await.unwrap_err();
             assert_eq!(error.code(), Code::Conflict);
             let user = format!("`{kind}/g/{name}` is used by `containers/{group}/web`");
             assert_eq!(error.to_string(), user);
         }
-        let error =
-            it.remove_with_volumes(STORAGE, "s.yaml", &kim()).await.unwrap_err().to_string();
+        let error = it
+            .projects()
+            .remove_with_volumes(STORAGE, "s.yaml", &kim())
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("volume/g/dv") && error.contains("network/g/net"), "{error}");
         assert_eq!(it.revision(), before, "nothing was deleted");
         // Deleting them together with their user works in any order.
-        assert_eq!(it.remove_with_volumes(&pack, "p.yaml", &kim()).await.unwrap().deleted.len(), 3);
+        assert_eq!(
+            it.projects().remove_with_volumes(&pack, "p.yaml", &kim()).await.unwrap().deleted.len(),
+            3
+        );
     }
 }
 
@@ -413,12 +454,12 @@ async fn an_apparent_reference_does_not_block_removal() {
         + &user_of_storage("h", "dv").replace("type: volume", "type: bind, hostPath: /dv");
     let users = (user + &bind).replace("name: net", "name: elsewhere");
     let body = STORAGE.to_owned() + nearer + &users;
-    it.apply(&body, "p.yaml", false, &kim()).await.unwrap();
-    it.remove_with_volumes(STORAGE, "s.yaml", &kim()).await.unwrap();
-    let nearer = it.delete(&key(Kind::Volume, "g-dv"), None, &kim()).await.unwrap_err();
+    it.objects().apply(&body, "p.yaml", false, &kim()).await.unwrap();
+    it.projects().remove_with_volumes(STORAGE, "s.yaml", &kim()).await.unwrap();
+    let nearer = it.objects().delete(&key(Kind::Volume, "g-dv"), None, &kim()).await.unwrap_err();
     assert_eq!(nearer.code(), Code::Conflict);
-    it.delete(&key(Kind::Containers, "web"), None, &kim()).await.unwrap();
-    it.delete(&key(Kind::Volume, "g-dv"), None, &kim()).await.unwrap();
+    it.objects().delete(&key(Kind::Containers, "web"), None, &kim()).await.unwrap();
+    it.objects().delete(&key(Kind::Volume, "g-dv"), None, &kim()).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -428,14 +469,17 @@ async fn concurrent_applies_all_succeed() {
     for n in 0..8 {
         let it = it.control.clone();
         tasks.push(tokio::spawn(async move {
-            it.apply(&configuration("a", &format!("v{n}")), "a.yaml", false, &kim()).await
+            it.objects().apply(&configuration("a", &format!("v{n}")), "a.yaml", false, &kim()).await
         }));
     }
     for task in tasks {
         task.await.unwrap().unwrap();
     }
-    assert_eq!(it.get(&key(Kind::Configuration, "a"), false).await.unwrap().generation, 8);
-    assert_eq!(it.events(&Default::default()).await.unwrap().items.len(), 8);
+    assert_eq!(
+        it.objects().get(&key(Kind::Configuration, "a"), false).await.unwrap().generation,
+        8
+    );
+    assert_eq!(it.events().list(&Default::default()).await.unwrap().items.len(), 8);
 }
 
 #[tokio::test]
@@ -443,9 +487,9 @@ async fn more_objects_are_removed_than_fit_into_a_transaction() {
     let it = control().await;
     let documents: Vec<String> = (0..1500).map(|n| configuration(&format!("c{n}"), "v")).collect();
     let text = documents.join("\n---\n");
-    it.apply(&text, "many.yaml", false, &kim()).await.unwrap();
-    assert_eq!(it.remove(&text, "many.yaml", &kim()).await.unwrap().deleted.len(), 1500);
-    assert!(it.list(&ObjectQuery::default()).await.unwrap().items.is_empty());
+    it.objects().apply(&text, "many.yaml", false, &kim()).await.unwrap();
+    assert_eq!(it.objects().remove(&text, "many.yaml", &kim()).await.unwrap().deleted.len(), 1500);
+    assert!(it.objects().list(&ObjectQuery::default()).await.unwrap().items.is_empty());
 }
 
 #[tokio::test]
@@ -457,7 +501,7 @@ async fn only_containers_that_run_get_a_virtual_address() {
         )
     };
     let body = service(smr_model::DEFAULT_PREFIX, "own") + &service("other.io/v1", "foreign");
-    it.apply(&body, "a.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&body, "a.yaml", false, &kim()).await.unwrap();
     assert_eq!(it.keys(&SERVICE_ADDRESSES).unwrap(), [("g".to_owned(), "own".to_owned())]);
 }
 

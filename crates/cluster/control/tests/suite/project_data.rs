@@ -1,7 +1,7 @@
 //! Applies and removals that would separate a project from its data, or give that to another project.
 
 use serde_json::json;
-use smr_control::{ApplyRequest, Control, Error};
+use smr_control::{Control, Error};
 use smr_keyspace::LOCATIONS;
 use smr_model::{DirectoryMount, Kind, ObjectKey, ReplicaKey, Spec, spec::ContainersSpec};
 use smr_takeover::{KeptService, TakeOver};
@@ -15,9 +15,10 @@ use crate::{
 /// Applies `text` as a whole Compose project, and returns the message and hint if that is refused.
 async fn apply(control: &Control, project: &str, text: &str) -> Option<String> {
     let query = ApplyQuery { projects: project.to_owned(), project: true, ..ApplyQuery::default() };
-    let request = ApplyRequest::decode(&text.replace("GROUP", project), "compose.yaml", &query);
+    let request =
+        smr_control::decode_apply(&text.replace("GROUP", project), "compose.yaml", &query);
 
-    match control.apply_request(request.unwrap(), &kim()).await {
+    match control.objects().apply_request(request.unwrap(), &kim()).await {
         Ok(_) => None,
         Err(Error::Invalid { details }) => Some(format!("{:?}", details[0])),
         Err(error) => panic!("{error}"),
@@ -52,11 +53,14 @@ async fn stored(control: &Control, name: &str) -> ContainersSpec {
 async fn removing_a_file_keeps_its_volumes_unless_they_are_asked_for() {
     let (it, key) = (control().await, ObjectKey::new(Kind::Volume, "shop", "data"));
     let text = (volume("") + &service("db", "")).replace("GROUP", "shop");
-    it.apply(&text, "shop.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&text, "shop.yaml", false, &kim()).await.unwrap();
 
-    let done = it.remove(&text, "shop.yaml", &kim()).await.unwrap();
+    let done = it.objects().remove(&text, "shop.yaml", &kim()).await.unwrap();
     assert_eq!((done.deleted.len(), done.kept), (1, vec![key.clone()]));
-    assert_eq!(it.remove_with_volumes(&text, "shop.yaml", &kim()).await.unwrap().deleted, [key]);
+    assert_eq!(
+        it.projects().remove_with_volumes(&text, "shop.yaml", &kim()).await.unwrap().deleted,
+        [key]
+    );
 }
 
 #[tokio::test]
@@ -229,14 +233,14 @@ async fn a_port_of_an_earlier_take_over_is_listed_until_its_file_has_a_mode() {
     let mut record =
         TakeOver { name: "shop".to_owned(), phase: TakeOverPhase::Done, ..TakeOver::default() };
     record.kept.services.insert("db".to_owned(), KeptService::default());
-    it.store_take_over(&record, &|_| true).await.unwrap();
+    it.projects().store_take_over(&record, &|_| true).await.unwrap();
 
     assert_eq!(apply(&it, "shop", &db("auto")).await, None);
     assert!(stored(&it, "db").await.ports[0].is_ingress(), "a stored port stays");
-    assert_eq!(it.opened_ports().unwrap()[0].ports, ["8080"]);
+    assert_eq!(it.projects().opened_ports().unwrap()[0].ports, ["8080"]);
 
     assert_eq!(apply(&it, "shop", &db("ingress")).await, None);
-    assert_eq!(it.opened_ports().unwrap(), []);
+    assert_eq!(it.projects().opened_ports().unwrap(), []);
 }
 
 #[tokio::test]

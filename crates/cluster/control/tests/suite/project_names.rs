@@ -1,6 +1,6 @@
 //! Compose projects and stacks whose names need the same group.
 
-use smr_control::{ApplyRequest, Control, Error};
+use smr_control::{Control, Error};
 use smr_model::{Kind, ObjectKey};
 
 use crate::support::{containers, control, kim};
@@ -10,7 +10,8 @@ async fn apply(control: &Control, names: &str, text: &str) -> Option<String> {
     let options =
         smr_wire::ApplyQuery { projects: names.to_owned(), ..smr_wire::ApplyQuery::default() };
     match control
-        .apply_request(ApplyRequest::decode(text, "compose.yaml", &options).unwrap(), &kim())
+        .objects()
+        .apply_request(smr_control::decode_apply(text, "compose.yaml", &options).unwrap(), &kim())
         .await
     {
         Ok(_) => None,
@@ -24,15 +25,18 @@ async fn a_project_has_its_group_until_its_objects_are_removed() {
     let (it, db) = (control().await, containers("my-shop", "db"));
     assert!(apply(&it, "my_shop,my-shop", &db).await.is_some());
     assert_eq!(apply(&it, "my_shop", &db).await, None);
-    assert_eq!(it.project_in("my-shop").await.unwrap().unwrap(), "my_shop");
+    assert_eq!(it.projects().project_in("my-shop").await.unwrap().unwrap(), "my_shop");
     for text in [&db, &containers("my-shop", "web")] {
         let refused = apply(&it, "my-shop", text).await.unwrap();
         assert!(refused.ends_with("which the project `my_shop` has"), "{refused}");
     }
-    assert!(it.check_project_removal("my-shop", &db, "compose.yaml").await.is_err());
-    it.check_project_removal("my_shop", &db, "compose.yaml").await.unwrap();
-    it.delete(&ObjectKey::new(Kind::Containers, "my-shop", "db"), None, &kim()).await.unwrap();
-    assert_eq!(it.project_in("my-shop").await.unwrap(), None);
+    assert!(it.projects().check_project_removal("my-shop", &db, "compose.yaml").await.is_err());
+    it.projects().check_project_removal("my_shop", &db, "compose.yaml").await.unwrap();
+    it.objects()
+        .delete(&ObjectKey::new(Kind::Containers, "my-shop", "db"), None, &kim())
+        .await
+        .unwrap();
+    assert_eq!(it.projects().project_in("my-shop").await.unwrap(), None);
     assert_eq!(apply(&it, "my-shop", &db).await, None);
 }
 
@@ -79,7 +83,7 @@ async fn a_project_of_docker_compose_is_named_to_those_who_apply_or_remove_it() 
     assert_eq!(apply(&it, "", &container("False")).await, None);
     let refused = apply(&it, "shop", &web).await.unwrap();
     assert!(refused.contains("`docker compose -p shop down` removes it"), "{refused}");
-    assert!(it.check_project_removal("shop", &web, "compose.yaml").await.is_err());
+    assert!(it.projects().check_project_removal("shop", &web, "compose.yaml").await.is_err());
 
     assert_eq!(apply(&it, "", &container("True")).await, None);
     assert_eq!(apply(&it, "shop", &web).await, None);
@@ -96,7 +100,7 @@ async fn of_two_colliding_names_at_once_only_one_is_accepted() {
     let (one, other) = tokio::join!(apply(&it, "my_shop", &web), apply(&it, "my-shop", &db));
 
     assert_ne!(one.is_some(), other.is_some(), "{one:?} {other:?}");
-    assert_eq!(it.objects().await.unwrap().objects.len(), 1);
+    assert_eq!(it.objects().snapshot().await.unwrap().objects.len(), 1);
 }
 
 #[tokio::test]
@@ -111,11 +115,17 @@ async fn a_project_is_stored_in_one_commit_and_removed_by_its_name() {
     assert_eq!(it.revision(), before + 1);
 
     assert_eq!(apply(&it, "my_shop", &containers("my-shop", "web")).await, None);
-    let releases = it.project_view("my_shop").await.unwrap().releases;
+    let releases = it.projects().project_view("my_shop").await.unwrap().releases;
     let releases: Vec<_> = releases.iter().map(|it| (it.number, &*it.by)).collect();
     assert_eq!(releases, [(2, "kim"), (1, "kim")]);
 
-    it.remove_project("my-shop", true, &kim()).await.unwrap_err();
-    assert_eq!(it.remove_project("my_shop", false, &kim()).await.unwrap().deleted.len(), 2);
-    assert_eq!(it.remove_project("my_shop", true, &kim()).await.unwrap().deleted.len(), 1);
+    it.projects().remove_project("my-shop", true, &kim()).await.unwrap_err();
+    assert_eq!(
+        it.projects().remove_project("my_shop", false, &kim()).await.unwrap().deleted.len(),
+        2
+    );
+    assert_eq!(
+        it.projects().remove_project("my_shop", true, &kim()).await.unwrap().deleted.len(),
+        1
+    );
 }

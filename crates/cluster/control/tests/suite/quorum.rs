@@ -17,7 +17,7 @@ async fn alone(dir: &TempDir) -> Control {
     let store = Store::open(options).await.unwrap();
     let options = smr_control::Options { node_id: 1, node_name: "node-1".to_owned() };
     let control = Control::new(store, smr_pki::DataKey::from_bytes(&[7; 32]), options);
-    control.apply(&containers("g", "web"), "c.yaml", false, &kim()).await.unwrap();
+    control.objects().apply(&containers("g", "web"), "c.yaml", false, &kim()).await.unwrap();
     let store = control.store();
     let other = Member { id: 2, address: "nowhere:9212".to_owned() };
     store.begin_learner(other).await.unwrap();
@@ -30,24 +30,29 @@ async fn without_quorum_only_stale_reads_are_answered() {
     let dir = TempDir::new().unwrap();
     let it = alone(&dir).await;
 
-    let read = it.replicas(&ReplicaQuery::default()).await.unwrap_err();
+    let read = it.replicas().list(&ReplicaQuery::default()).await.unwrap_err();
     assert!(matches!(read, Error::NoFreshRead { .. }), "{read}");
     assert_eq!(read.code(), Code::NoQuorum);
     let hint = read.hint().unwrap();
     assert!(hint.contains("?stale=true") && hint.contains("--stale"), "{hint}");
 
     let stale = it.with_stale_reads(true);
-    assert!(stale.replicas(&ReplicaQuery::default()).await.unwrap().stale);
-    assert!(stale.rollout("g", "web").await.unwrap().stale);
-    assert!(stale.explain_placement("g", "web").await.unwrap().stale);
+    assert!(stale.replicas().list(&ReplicaQuery::default()).await.unwrap().stale);
+    assert!(stale.releases().rollout("g", "web").await.unwrap().stale);
+    assert!(stale.replicas().explain_placement("g", "web").await.unwrap().stale);
 
     for it in [&it, &stale] {
-        let write = it.apply(&configuration("a", "x"), "a.yaml", false, &kim()).await.unwrap_err();
+        let write = it
+            .objects()
+            .apply(&configuration("a", "x"), "a.yaml", false, &kim())
+            .await
+            .unwrap_err();
         assert!(matches!(write.code(), Code::NoQuorum | Code::NoLeader), "{write:?}");
         assert!(write.is_transient());
         assert!(write.to_string().starts_with("the change was not applied"), "{write}");
         let action = RolloutAction::Pause;
-        let write = it.change_rollout("g", "web", action, None, &kim()).await.unwrap_err();
+        let write =
+            it.releases().change_rollout("g", "web", action, None, &kim()).await.unwrap_err();
         assert!(matches!(write.code(), Code::NoQuorum | Code::NoLeader), "{write:?}");
     }
 }

@@ -194,9 +194,10 @@ async fn deploy(it: &Control, way: &str, mut objects: Vec<Definition>, service: 
                 deferred_users: vec![key.clone()],
                 ..ApplyRequest::at_revision(object, seen)
             };
-            it.apply_request(request, &actor).await.unwrap();
+            it.objects().apply_request(request, &actor).await.unwrap();
         }
-        it.apply_request(ApplyRequest::at_revision(service, revision(key).await), &actor)
+        it.objects()
+            .apply_request(ApplyRequest::at_revision(service, revision(key).await), &actor)
             .await
             .unwrap();
         return;
@@ -208,7 +209,7 @@ async fn deploy(it: &Control, way: &str, mut objects: Vec<Definition>, service: 
         _ => ApplyRequest::parsed(objects, Vec::new()),
     };
     request.compose.is_whole_project = matches!(way, "gitops" | "compose");
-    it.apply_request(request, &actor).await.unwrap();
+    it.objects().apply_request(request, &actor).await.unwrap();
 }
 
 const ROLLBACKS: [&str; 5] = ["automatic", "undo", "object", "project", "swarm"];
@@ -218,19 +219,26 @@ async fn roll_back(it: &Control, kind: &str, key: &ObjectKey) {
     match kind {
         "automatic" => {
             fail(it, key, 1, RolloutState::RollingBack).await;
-            it.store_automatic_rollback(key).await.unwrap();
+            it.releases().store_automatic_rollback(key).await.unwrap();
             return;
         }
         "undo" => {
             return drop(
-                it.change_rollout("g", "web", RolloutAction::Undo, None, &actor).await.unwrap(),
+                it.releases()
+                    .change_rollout("g", "web", RolloutAction::Undo, None, &actor)
+                    .await
+                    .unwrap(),
             );
         }
-        "swarm" => return drop(it.roll_back_exactly(key, 1, it.revision(), &actor).await.unwrap()),
+        "swarm" => {
+            return drop(
+                it.releases().roll_back_exactly(key, 1, it.revision(), &actor).await.unwrap(),
+            );
+        }
         "object" => request.objects.push(key.clone()),
         _ => request.projects.push(key.group.clone()),
     }
-    it.roll_back(&request, &actor).await.unwrap();
+    it.releases().roll_back(&request, &actor).await.unwrap();
 }
 
 /// Returns all that decides what users see: the definition, from which routes and ports follow,
@@ -241,8 +249,8 @@ async fn observe(
 ) -> (Value, Vec<Result<smr_reconcile::Rendered, String>>) {
     let object = it.object(key).await.unwrap().unwrap();
     let shown = json!({
-        "get": it.get(key, true).await.unwrap().definition,
-        "vip": it.service_addresses().unwrap().len(),
+        "get": it.objects().get(key, true).await.unwrap().definition,
+        "vip": it.network().service_addresses().unwrap().len(),
         "images": object.inputs.images, "restart": object.inputs.restart, "home": object.home,
     });
     (shown, vec![render(it, key, 1).await, render(it, key, 2).await])
@@ -255,12 +263,12 @@ async fn every_rollback_restores_all_of_the_first_release() {
     let mut random = fastrand::Rng::with_seed(seed);
     let key = ObjectKey::new(Kind::Containers, "g", "web");
     let login = "kind: httpauth\nmeta: {group: g, name: staff}\nspec: {username: u, password: p}";
-    it.apply(login, "login.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(login, "login.yaml", false, &kim()).await.unwrap();
     for name in ["a", "b"] {
         let target = format!(
             "kind: backuptarget\nmeta: {{group: g, name: {name}}}\nspec: {{url: /{name}, password: secret-words}}"
         );
-        it.apply(&target, "target.yaml", false, &kim()).await.unwrap();
+        it.objects().apply(&target, "target.yaml", false, &kim()).await.unwrap();
     }
     let has_references =
         |it: &&Vec<Value>| it[0].as_object().unwrap().keys().any(|it| !written(it).is_empty());
@@ -291,11 +299,12 @@ async fn every_rollback_restores_all_of_the_first_release() {
         }
         let context = format!("seed {seed}, {way}, {rollback}: {first} then {second}");
 
-        it.record_pushed_image("web:1", "sha256:a", "", &kim()).await.unwrap();
+        it.images().record_pushed_image("web:1", "sha256:a", "", &kim()).await.unwrap();
         deploy(&it, way, referenced(&mut random), parse(&first).unwrap()).await;
         let expected = observe(&it, &key).await;
         assert!(expected.1.iter().all(Result::is_ok), "{context}");
-        it.record_pushed_image("web:1", ["sha256:a", "sha256:b"][random.usize(..2)], "", &kim())
+        it.images()
+            .record_pushed_image("web:1", ["sha256:a", "sha256:b"][random.usize(..2)], "", &kim())
             .await
             .unwrap();
         let objects = referenced(&mut random);
@@ -307,7 +316,7 @@ async fn every_rollback_restores_all_of_the_first_release() {
         );
         for object in objects.iter().filter(|_| random.bool()) {
             // A network that the second release uses is refused.
-            let _ = it.delete(&object.key(), None, &kim()).await;
+            let _ = it.objects().delete(&object.key(), None, &kim()).await;
         }
 
         roll_back(&it, rollback, &key).await;
@@ -316,7 +325,7 @@ async fn every_rollback_restores_all_of_the_first_release() {
         assert!(found.1 == expected.1, "the containers differ; {context}");
 
         let all = objects.iter().map(Definition::key).chain([key.clone()]).collect();
-        it.delete_all(all, None, &kim()).await.unwrap();
+        it.objects().delete_all(all, None, &kim()).await.unwrap();
         let left = it.store().range(&HISTORY.query()).unwrap().kvs;
         assert!(left.is_empty(), "{} outlives its releases; {context}", left[0].key);
     }

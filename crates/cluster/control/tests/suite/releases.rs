@@ -36,7 +36,7 @@ fn user_of(name: &str, tag: u32) -> String {
 }
 
 async fn apply(it: &Control, text: &str) -> ApplyResponse {
-    it.apply(text, "app.yaml", false, &kim()).await.unwrap()
+    it.objects().apply(text, "app.yaml", false, &kim()).await.unwrap()
 }
 
 async fn stored(it: &Control, key: &ObjectKey) -> DecryptedObject {
@@ -58,10 +58,10 @@ pub(crate) async fn render(
     index: u32,
 ) -> Result<smr_reconcile::Rendered, String> {
     let object = stored(it, key).await.into_runnable();
-    let all = it.objects().await.unwrap().objects;
+    let all = it.objects().snapshot().await.unwrap().objects;
     let mut known: std::collections::BTreeMap<_, _> =
         all.iter().map(|it| (it.key(), it.definition.clone())).collect();
-    for (key, version) in it.lookups_at(&object).unwrap() {
+    for (key, version) in it.objects().lookups_at(&object).unwrap() {
         known.remove(&key);
         known.extend(version.map(|version| (key, version)));
     }
@@ -89,11 +89,12 @@ pub(crate) async fn fail(it: &Control, key: &ObjectKey, from: u64, state: Rollou
 
 async fn roll_back_automatically(it: &Control, key: &ObjectKey, from: u64) {
     fail(it, key, from, RolloutState::RollingBack).await;
-    it.store_automatic_rollback(key).await.unwrap();
+    it.releases().store_automatic_rollback(key).await.unwrap();
 }
 
 async fn roll_back(it: &Control) -> Result<RollbackResponse, Error> {
-    it.roll_back(&RollbackRequest { objects: vec![web()], ..RollbackRequest::default() }, &kim())
+    it.releases()
+        .roll_back(&RollbackRequest { objects: vec![web()], ..RollbackRequest::default() }, &kim())
         .await
 }
 
@@ -108,7 +109,7 @@ async fn after_an_automatic_rollback_every_change_starts_from_what_runs() {
     let failing = secret("s", "bad") + &user_of("s", 2);
     apply(&it, &failing).await;
     roll_back_automatically(&it, &web(), 1).await;
-    let view = it.rollout("g", "web").await.unwrap();
+    let view = it.releases().rollout("g", "web").await.unwrap();
     let Rollout { from, to, restored, .. } = view.rollout.unwrap();
     assert_eq!((from, to, restored, view.generation), (1, 2, Some(3), 3));
     assert_eq!(
@@ -118,10 +119,11 @@ async fn after_an_automatic_rollback_every_change_starts_from_what_runs() {
 
     // A script that rolls back after a failed deploy must not go back by another release.
     assert!(roll_back(&it).await.unwrap().results.is_empty());
-    let undone = it.change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
+    let undone =
+        it.releases().change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
     assert_eq!((undone.generation, undone.warnings.len()), (3, 1));
 
-    it.restart("g", "web", &kim()).await.unwrap();
+    it.replicas().restart("g", "web", &kim()).await.unwrap();
     assert_eq!(
         (tag_and_count(&it, "web").await.0.as_str(), variable(&it).await.as_str()),
         ("1", "K=one")
@@ -155,7 +157,7 @@ async fn a_rollback_of_an_older_version_is_stored_once() {
     apply(&it, &service("web", 2, 5, "")).await;
     fail(&it, &web(), 1, RolloutState::RolledBack).await;
     for _ in 0..2 {
-        it.store_automatic_rollback(&web()).await.unwrap();
+        it.releases().store_automatic_rollback(&web()).await.unwrap();
         assert_eq!(stored(&it, &web()).await.generation, 3);
     }
     assert_eq!(tag_and_count(&it, "web").await, ("1".to_owned(), 5), "the replicas that run stay");
@@ -168,7 +170,7 @@ async fn undo_skips_a_failed_generation() {
     apply(&it, &service("web", 2, 1, "")).await;
     fail(&it, &web(), 1, RolloutState::Paused).await;
     apply(&it, &service("web", 3, 1, "")).await;
-    it.change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
+    it.releases().change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
     assert_eq!(tag_and_count(&it, "web").await.0, "1");
 }
 
@@ -176,24 +178,31 @@ async fn undo_skips_a_failed_generation() {
 async fn the_last_good_release_outlasts_any_number_of_scales_and_keeps_their_count() {
     let it = control().await;
     apply(&it, &(secret("s", "one") + &user_of("s", 1))).await;
-    it.report(Report { put: vec![status("web", 1)], ..Report::default() }).await.unwrap();
+    it.replicas()
+        .report(Report { put: vec![status("web", 1)], ..Report::default() })
+        .await
+        .unwrap();
     for count in 1..=30 {
         apply(&it, &service("web", 2, count, "")).await;
     }
     apply(&it, &secret("s", "two")).await;
     apply(&it, &secret("s", "three")).await;
     assert_eq!(versions(&it, &web()) as u64, KEPT_GENERATIONS + 2);
-    let undone = it.change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
+    let undone =
+        it.releases().change_rollout("g", "web", RolloutAction::Undo, None, &kim()).await.unwrap();
     assert!(undone.warnings[0].message.contains("smrctl rollback"), "{undone:?}");
 
     let plan =
         RollbackRequest { objects: vec![web()], dry_run: true, ..RollbackRequest::default() };
-    let planned = it.roll_back(&plan, &kim()).await.unwrap();
+    let planned = it.releases().roll_back(&plan, &kim()).await.unwrap();
     let paths: Vec<_> = planned.results[0].changes.iter().map(|it| it.path.as_str()).collect();
     assert_eq!(paths, ["spec.tag", "spec.envs", "secret/g/s"]);
-    it.restart("g", "web", &kim()).await.unwrap();
+    it.replicas().restart("g", "web", &kim()).await.unwrap();
     let confirmed = RollbackRequest { dry_run: false, revision: Some(planned.revision), ..plan };
-    assert!(matches!(it.roll_back(&confirmed, &kim()).await, Err(Error::Contended { .. })));
+    assert!(matches!(
+        it.releases().roll_back(&confirmed, &kim()).await,
+        Err(Error::Contended { .. })
+    ));
 
     roll_back(&it).await.unwrap();
     assert_eq!(tag_and_count(&it, "web").await, ("1".to_owned(), 29));
@@ -210,13 +219,13 @@ async fn a_project_takes_back_the_services_of_its_last_apply_once() {
     };
     let request = RollbackRequest { projects: vec!["g".to_owned()], ..RollbackRequest::default() };
     apply(&it, &all([1, 1, 1])).await;
-    assert!(matches!(it.roll_back(&request, &kim()).await, Err(Error::Rollback { .. })));
+    assert!(matches!(it.releases().roll_back(&request, &kim()).await, Err(Error::Rollback { .. })));
     apply(&it, &all([2, 2, 2])).await;
     apply(&it, &(all([3, 3, 2]) + &service("new", 1, 1, ""))).await;
     roll_back_automatically(&it, &key(Kind::Containers, "b"), 2).await;
-    it.restart("g", "c", &kim()).await.unwrap();
+    it.replicas().restart("g", "c", &kim()).await.unwrap();
     for (results, notes) in [(1, 2), (0, 3)] {
-        let done = it.roll_back(&request, &kim()).await.unwrap();
+        let done = it.releases().roll_back(&request, &kim()).await.unwrap();
         assert_eq!((done.results.len(), done.warnings.len()), (results, notes), "{done:?}");
         for name in ["a", "b", "c"] {
             assert_eq!(tag_and_count(&it, name).await.0, "2", "{name}");
@@ -230,8 +239,8 @@ async fn a_removed_secret_is_kept_for_stored_releases_and_hidden_from_new_ones()
     let (old, new) = (key(Kind::Secret, "old"), key(Kind::Secret, "new"));
     apply(&it, &(secret("old", "one") + &user_of("old", 1))).await;
     apply(&it, &(secret("new", "two") + &user_of("new", 2))).await;
-    it.delete_all(vec![old.clone(), new], None, &kim()).await.unwrap();
-    it.restart("g", "web", &kim()).await.unwrap();
+    it.objects().delete_all(vec![old.clone(), new], None, &kim()).await.unwrap();
+    it.replicas().restart("g", "web", &kim()).await.unwrap();
     assert_eq!(variable(&it).await, "K=two");
     roll_back(&it).await.unwrap();
     assert_eq!(variable(&it).await, "K=one");
@@ -244,7 +253,7 @@ async fn a_removed_secret_is_kept_for_stored_releases_and_hidden_from_new_ones()
     }
     apply(&it, &secret("other", "x")).await;
     assert_eq!(versions(&it, &old), 1);
-    it.delete_all(vec![key(Kind::Secret, "other")], None, &kim()).await.unwrap();
+    it.objects().delete_all(vec![key(Kind::Secret, "other")], None, &kim()).await.unwrap();
     assert_eq!(versions(&it, &old), 0);
 }
 
@@ -255,13 +264,13 @@ async fn a_release_whose_secret_was_purged_is_refused() {
     apply(&it, &(secret("s", "leaked") + &user_of("s", 1))).await;
     apply(&it, &(secret("s", "fresh") + &user_of("s", 2))).await;
     fail(&it, &web(), 1, RolloutState::Paused).await;
-    let error = it.purge(&s, &kim()).await.unwrap_err();
+    let error = it.objects().purge(&s, &kim()).await.unwrap_err();
     assert_eq!(
         error.to_string(),
         "`containers/g/web` still uses an earlier version of `secret/g/s`"
     );
     fail(&it, &web(), 1, RolloutState::Completed).await;
-    assert_eq!((it.purge(&s, &kim()).await.unwrap().versions, versions(&it, &s)), (1, 0));
+    assert_eq!((it.objects().purge(&s, &kim()).await.unwrap().versions, versions(&it, &s)), (1, 0));
     assert_eq!(
         roll_back(&it).await.unwrap_err().to_string(),
         "generation 1 of `containers/g/web` cannot be restored: its version of `secret/g/s` is no longer kept"
@@ -279,9 +288,9 @@ async fn a_password_stays_while_a_rollout_may_need_it_and_is_never_revived() {
     apply(&it, &(login.to_owned() + &service("web", 1, 1, route))).await;
     apply(&it, &service("web", 2, 1, "")).await;
     fail(&it, &web(), 1, RolloutState::Updating).await;
-    assert!(matches!(it.delete(&staff, None, &kim()).await, Err(Error::InUse { .. })));
+    assert!(matches!(it.objects().delete(&staff, None, &kim()).await, Err(Error::InUse { .. })));
     fail(&it, &web(), 1, RolloutState::Completed).await;
-    it.delete(&staff, None, &kim()).await.unwrap();
+    it.objects().delete(&staff, None, &kim()).await.unwrap();
     let error = roll_back(&it).await.unwrap_err().to_string();
     assert!(error.ends_with("a route needs `httpauth/g/staff`, which was removed"), "{error}");
 }

@@ -39,7 +39,7 @@ fn term(it: &Control) -> u64 {
 }
 
 async fn apply(it: &Control, body: &str) -> u64 {
-    it.apply(body, "t.yaml", false, &kim()).await.unwrap().results[0].generation
+    it.objects().apply(body, "t.yaml", false, &kim()).await.unwrap().results[0].generation
 }
 
 fn to(node: Option<u64>, generation: u64) -> Assignment {
@@ -58,14 +58,14 @@ fn to(node: Option<u64>, generation: u64) -> Assignment {
 }
 
 async fn assign(it: &Control, index: u32, assignment: Option<Assignment>) {
-    let (_, known) = it.assignments().await.unwrap();
+    let (_, known) = it.replicas().assignments().await.unwrap();
     let seen = known.get(&replica(index)).map_or(0, |(_, revision)| *revision);
     let mut batch = AssignmentBatch::new();
     match assignment {
         Some(assignment) => batch.put(&replica(index), &assignment, seen),
         None => batch.delete(&replica(index), seen),
     }
-    let written = it.write_assignments(term(it), batch).await.unwrap();
+    let written = it.replicas().write_assignments(term(it), batch).await.unwrap();
     assert_eq!(written.conflicts, []);
 }
 
@@ -74,11 +74,11 @@ fn on(node: u64, index: u32) -> ReplicaStatus {
 }
 
 async fn report(it: &Control, statuses: &[ReplicaStatus]) {
-    it.report(Report { put: statuses.to_vec(), ..Report::default() }).await.unwrap();
+    it.replicas().report(Report { put: statuses.to_vec(), ..Report::default() }).await.unwrap();
 }
 
 async fn list(it: &Control) -> Vec<ReplicaStatus> {
-    it.replicas(&ReplicaQuery::default()).await.unwrap().items
+    it.replicas().list(&ReplicaQuery::default()).await.unwrap().items
 }
 
 #[tokio::test]
@@ -87,28 +87,28 @@ async fn recent_generations_are_kept_and_can_be_decrypted() {
     for tag in 1..=KEPT_GENERATIONS + 3 {
         assert_eq!(apply(&it, &web(&tag.to_string())).await, tag);
     }
-    let kept = it.history(&web_key()).await.unwrap();
+    let kept = it.objects().history(&web_key()).await.unwrap();
     let generations: Vec<u64> = kept.iter().map(|object| object.generation).collect();
     assert_eq!(generations, (4..=13).collect::<Vec<_>>());
     let text =
         |object: &smr_control::DecryptedObject| serde_json::to_string(&object.definition).unwrap();
-    let five = it.object_at(&web_key(), 5).await.unwrap().unwrap();
+    let five = it.objects().object_at(&web_key(), 5).await.unwrap().unwrap();
     assert!(text(&five).contains(auth("5")), "confidential values are open");
     assert_eq!((five.home, five.updated_by.as_str()), (1, "kim"));
-    assert_eq!(it.object_at(&web_key(), 3).await.unwrap(), None);
-    assert_eq!(it.object_at(&web_key(), 14).await.unwrap(), None);
+    assert_eq!(it.objects().object_at(&web_key(), 3).await.unwrap(), None);
+    assert_eq!(it.objects().object_at(&web_key(), 14).await.unwrap(), None);
     let present = it.object(&web_key()).await.unwrap();
-    assert_eq!(it.object_at(&web_key(), 13).await.unwrap(), present);
+    assert_eq!(it.objects().object_at(&web_key(), 13).await.unwrap(), present);
 
     let found = it.store().range(&HISTORY.query()).unwrap();
     assert_eq!(found.kvs.len(), 10);
     assert!(found.kvs.iter().all(|kv| !String::from_utf8_lossy(&kv.value).contains("dTow")));
-    assert_eq!(it.decode_history(&found.kvs[1]).unwrap(), five);
+    assert_eq!(it.objects().decode_history(&found.kvs[1]).unwrap(), five);
 
-    it.delete(&web_key(), None, &kim()).await.unwrap();
+    it.objects().delete(&web_key(), None, &kim()).await.unwrap();
     assert_eq!(it.store().range(&HISTORY.query()).unwrap().kvs, []);
     assert_eq!(it.store().range(&NAMES.query()).unwrap().kvs, []);
-    assert!(it.history(&web_key()).await.unwrap().is_empty());
+    assert!(it.objects().history(&web_key()).await.unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -123,7 +123,13 @@ async fn generations_that_replicas_still_run_are_kept() {
         apply(&it, &web(&tag.to_string())).await;
     }
     let generations = async || -> Vec<u64> {
-        it.history(&web_key()).await.unwrap().iter().map(|object| object.generation).collect()
+        it.objects()
+            .history(&web_key())
+            .await
+            .unwrap()
+            .iter()
+            .map(|object| object.generation)
+            .collect()
     };
     // The first generation is the last that completed, and the second records that.
     assert_eq!(generations().await, (1..=15).collect::<Vec<_>>());
@@ -141,10 +147,10 @@ async fn the_generation_that_an_unfinished_rollout_started_from_is_kept() {
     for tag in 2..=KEPT_GENERATIONS + 5 {
         apply(&it, &web(&tag.to_string())).await;
     }
-    assert!(it.object_at(&web_key(), 1).await.unwrap().is_some());
+    assert!(it.objects().object_at(&web_key(), 1).await.unwrap().is_some());
     begin(&it, RolloutState::Completed).await;
     apply(&it, &web("16")).await;
-    assert_eq!(it.object_at(&web_key(), 1).await.unwrap(), None);
+    assert_eq!(it.objects().object_at(&web_key(), 1).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -159,10 +165,10 @@ async fn an_old_record_gets_its_history_with_the_next_change() {
     let it = control().await;
     apply(&it, &web("1")).await;
     it.store().delete(&HISTORY.path((&web_key(), 1))).await.unwrap();
-    let old = it.object_at(&web_key(), 1).await.unwrap().unwrap();
+    let old = it.objects().object_at(&web_key(), 1).await.unwrap().unwrap();
     assert_eq!(old.generation, 1, "the present definition needs no history");
     apply(&it, &web("2")).await;
-    let kept = it.object_at(&web_key(), 1).await.unwrap().unwrap();
+    let kept = it.objects().object_at(&web_key(), 1).await.unwrap().unwrap();
     assert_eq!(kept.definition, old.definition);
 }
 
@@ -176,11 +182,12 @@ async fn a_change_at_another_node_moves_an_object_only_on_request() {
     let second = Control::new(it.store().clone(), smr_pki::DataKey::from_bytes(&[7; 32]), options);
     let home = async || it.object(&web_key()).await.unwrap().unwrap().home;
     second
+        .objects()
         .patch(&web_key(), &serde_json::json!({"spec": {"replicas": 3}}), false, &kim())
         .await
         .unwrap();
     assert_eq!(home().await, 1);
-    let applied = second.apply(&web("2"), "t.yaml", false, &kim()).await.unwrap();
+    let applied = second.objects().apply(&web("2"), "t.yaml", false, &kim()).await.unwrap();
     assert_eq!(home().await, 1);
     let output = applied.warnings.iter().any(|it| it.message.contains("stays on node `n1`"));
     assert!(output, "{:?}", applied.warnings);
@@ -188,13 +195,15 @@ async fn a_change_at_another_node_moves_an_object_only_on_request() {
     // `here` moves the object even if nothing else changes.
     let site = smr_wire::ApplyQuery { here: true, ..smr_wire::ApplyQuery::default() };
     let applied = second
-        .apply_request(ApplyRequest::decode(&web("2"), "t.yaml", &site).unwrap(), &kim())
+        .objects()
+        .apply_request(smr_control::decode_apply(&web("2"), "t.yaml", &site).unwrap(), &kim())
         .await
         .unwrap();
     assert_eq!(home().await, 2);
     assert_eq!((applied.results[0].generation, applied.results[0].changes.len()), (4, 1));
     let again = second
-        .apply_request(ApplyRequest::decode(&web("2"), "t.yaml", &site).unwrap(), &kim())
+        .objects()
+        .apply_request(smr_control::decode_apply(&web("2"), "t.yaml", &site).unwrap(), &kim())
         .await
         .unwrap();
     assert_eq!(again.results[0].generation, 4, "it is there already");
@@ -215,8 +224,8 @@ async fn engine_names_are_reserved_in_the_same_transaction() {
     for (one, other) in &bodies {
         let actor = kim();
         let (one, other) = tokio::join!(
-            it.apply(one, "1.yaml", false, &actor),
-            it.apply(other, "2.yaml", false, &actor),
+            it.objects().apply(one, "1.yaml", false, &actor),
+            it.objects().apply(other, "2.yaml", false, &actor),
         );
         assert!(one.is_ok() != other.is_ok(), "exactly one of them is made");
         let error = one.and(other).unwrap_err();
@@ -232,7 +241,7 @@ async fn a_name_is_free_again_when_its_object_is_gone() {
     let reserved = NAMES.path((Kind::Containers, "a-b-c"));
     let kv = it.store().get(&reserved).unwrap().unwrap();
     assert_eq!(kv.value, OBJECTS.path(&key).as_bytes());
-    it.delete(&key, None, &kim()).await.unwrap();
+    it.objects().delete(&key, None, &kim()).await.unwrap();
     apply(&it, &crate::support::containers("a", "b-c")).await;
 }
 
@@ -251,10 +260,10 @@ async fn a_replica_is_shown_as_its_assigned_node_reports_it() {
     assert!(!moving[0].ready);
     report(&it, &[on(2, 1)]).await;
     assert_eq!(list(&it).await[0].node, "n2");
-    assert_eq!(it.statuses().await.unwrap().1.len(), 2);
+    assert_eq!(it.replicas().statuses().await.unwrap().1.len(), 2);
 
     assign(&it, 2, Some(to(None, 4))).await;
-    let pending = it.find_replica("g", "g-web-2").await.unwrap();
+    let pending = it.replicas().find_replica("g", "g-web-2").await.unwrap();
     assert_eq!(
         (pending.state, pending.node.as_str(), pending.node_id),
         (ReplicaState::Pending, "", 0)
@@ -266,10 +275,10 @@ async fn a_replica_is_shown_as_its_assigned_node_reports_it() {
     left.engine_state = Some(EngineState::Running);
     report(&it, &[left]).await;
     assign(&it, 1, None).await;
-    assert_eq!(it.find_replica("g", "g-web-1").await.unwrap().node, "n1");
-    let images = it.images().await.unwrap();
+    assert_eq!(it.replicas().find_replica("g", "g-web-1").await.unwrap().node, "n1");
+    let images = it.replicas().images().await.unwrap();
     assert_eq!(images.items.len(), 2);
-    let restarted = it.restart("g", "web", &kim()).await;
+    let restarted = it.replicas().restart("g", "web", &kim()).await;
     assert_eq!(restarted.unwrap_err().code(), Code::NotFound, "there is no object");
 }
 
@@ -283,7 +292,7 @@ async fn node_names_come_from_member_records() {
 }
 
 async fn changes(it: &Control, query: &WatchQuery, count: usize) -> Vec<WatchEvent> {
-    let stream = it.watch(query).await.unwrap();
+    let stream = it.events().watch(query).await.unwrap();
     let items: Vec<StreamItem> = stream.take(count).collect().await;
     items
         .into_iter()
@@ -304,7 +313,7 @@ async fn a_watch_follows_the_assigned_node_of_a_moving_replica() {
     // Updates from the previous node are not reported.
     report(&it, &[ReplicaStatus { state: ReplicaState::Kill, ..on(1, 1) }]).await;
     report(&it, &[on(2, 1)]).await;
-    it.report(Report { remove: vec![replica(1)], ..Report::default() }).await.unwrap();
+    it.replicas().report(Report { remove: vec![replica(1)], ..Report::default() }).await.unwrap();
     assign(&it, 1, None).await;
     it.store().delete(&STATUSES.path((&replica(1), 2))).await.unwrap();
     let query =
@@ -345,7 +354,7 @@ async fn a_watch_from_a_future_revision_accounts_for_earlier_changes() {
     let from = it.revision() + 2;
     let query =
         WatchQuery { from: Some(from), what: Some("replicas".to_owned()), ..WatchQuery::default() };
-    let mut stream = it.watch(&query).await.unwrap();
+    let mut stream = it.events().watch(&query).await.unwrap();
     assign(&it, 1, Some(to(Some(2), 1))).await;
     report(&it, &[on(1, 1)]).await;
     report(&it, &[on(2, 1)]).await;
@@ -369,23 +378,23 @@ async fn a_batch_writes_only_entries_that_did_not_change_meanwhile() {
     batch.put(&ReplicaKey::new("g", "zzz", 1), &to(Some(1), 1), 0);
     batch.require(&other, 77);
     assert_eq!(batch.len(), 1502);
-    let written = it.write_assignments(term(&it), batch).await.unwrap();
+    let written = it.replicas().write_assignments(term(&it), batch).await.unwrap();
     assert_eq!(written.conflicts, [("g".to_owned(), "zzz".to_owned())]);
     assert!(written.revision > 0);
-    let (_, known) = it.assignments().await.unwrap();
+    let (_, known) = it.replicas().assignments().await.unwrap();
     assert_eq!(known.len(), 1501);
 
     // Repeating the write conflicts, because its compare is stale.
     let mut batch = AssignmentBatch::new();
     batch.put(&replica(1), &to(Some(2), 1), 0);
-    let written = it.write_assignments(term(&it), batch).await.unwrap();
+    let written = it.replicas().write_assignments(term(&it), batch).await.unwrap();
     assert_eq!(written.conflicts, [("g".to_owned(), "web".to_owned())]);
-    assert_eq!(it.assignments().await.unwrap().1[&replica(1)].0.node, Some(1));
+    assert_eq!(it.replicas().assignments().await.unwrap().1[&replica(1)].0.node, Some(1));
 }
 
 async fn begin(it: &Control, state: RolloutState) {
     let at = "2026-01-01T00:00:00Z".parse().unwrap();
-    let (_, known) = it.rollouts().await.unwrap();
+    let (_, known) = it.releases().rollouts().await.unwrap();
     let seen = known.values().next().map_or(0, |(_, revision)| *revision);
     let rollout = Rollout {
         uid: "u".to_owned(),
@@ -402,14 +411,17 @@ async fn begin(it: &Control, state: RolloutState) {
     };
     let mut batch = AssignmentBatch::new();
     batch.put_rollout("g", "web", &rollout, seen);
-    assert_eq!(it.write_assignments(term(it), batch).await.unwrap().conflicts, []);
+    assert_eq!(it.replicas().write_assignments(term(it), batch).await.unwrap().conflicts, []);
 }
 
 #[tokio::test]
 async fn rollouts_can_be_paused_resumed_and_promoted() {
     let it = control().await;
     let change = async |action| {
-        it.change_rollout("g", "web", action, None, &kim()).await.map(|done| done.rollout.unwrap())
+        it.releases()
+            .change_rollout("g", "web", action, None, &kim())
+            .await
+            .map(|done| done.rollout.unwrap())
     };
     assert_eq!(change(RolloutAction::Pause).await.unwrap_err().code(), Code::NotFound);
     apply(&it, &web("1")).await;
@@ -447,7 +459,7 @@ async fn a_rollout_is_shown_with_replicas_and_history() {
     assign(&it, 1, Some(to(Some(1), 2))).await;
     assign(&it, 2, Some(to(Some(2), 1))).await;
     report(&it, &[on(1, 1)]).await;
-    let view = it.rollout("g", "web").await.unwrap();
+    let view = it.releases().rollout("g", "web").await.unwrap();
     assert_eq!(view.generation, 2);
     assert_eq!(view.rollout.unwrap().state, RolloutState::Updating);
     let replicas: Vec<_> =
@@ -467,7 +479,8 @@ async fn a_rollout_is_shown_with_replicas_and_history() {
 #[tokio::test]
 async fn undo_applies_a_previous_definition_as_a_new_generation() {
     let it = control().await;
-    let undo = async |to| it.change_rollout("g", "web", RolloutAction::Undo, to, &kim()).await;
+    let undo =
+        async |to| it.releases().change_rollout("g", "web", RolloutAction::Undo, to, &kim()).await;
     apply(&it, &web("1")).await;
     let error = undo(None).await.unwrap_err();
     assert!(matches!(error, Error::NoGeneration { .. }), "{error}");
@@ -476,7 +489,7 @@ async fn undo_applies_a_previous_definition_as_a_new_generation() {
     }
     assert_eq!(undo(None).await.unwrap().generation, 4);
     let tag = async |generation| {
-        let object = it.object_at(&web_key(), generation).await.unwrap().unwrap();
+        let object = it.objects().object_at(&web_key(), generation).await.unwrap().unwrap();
         serde_json::to_value(&object.definition).unwrap()["spec"]["tag"].clone()
     };
     assert_eq!(tag(4).await, "2");
@@ -494,11 +507,11 @@ async fn stale_reads_are_marked() {
     let it = control().await;
     apply(&it, &web("1")).await;
     let stale = it.with_stale_reads(true);
-    assert!(!it.list(&ObjectQuery::default()).await.unwrap().stale);
-    let list = stale.list(&ObjectQuery::default()).await.unwrap();
+    assert!(!it.objects().list(&ObjectQuery::default()).await.unwrap().stale);
+    let list = stale.objects().list(&ObjectQuery::default()).await.unwrap();
     assert!(list.stale && list.revision == it.revision());
-    assert!(stale.replicas(&ReplicaQuery::default()).await.unwrap().stale);
-    assert!(stale.rollout("g", "web").await.unwrap().stale);
+    assert!(stale.replicas().list(&ReplicaQuery::default()).await.unwrap().stale);
+    assert!(stale.releases().rollout("g", "web").await.unwrap().stale);
 }
 
 #[tokio::test]
@@ -507,7 +520,7 @@ async fn history_can_be_decrypted_after_a_restart() {
     apply(&first, &web("1")).await;
     first.store().shutdown().await;
     let again = open(&dir).await;
-    assert_eq!(again.history(&web_key()).await.unwrap().len(), 1);
+    assert_eq!(again.objects().history(&web_key()).await.unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -517,10 +530,11 @@ async fn objects_dropped_from_a_project_are_listed_until_removed() {
     let options = smr_wire::ApplyQuery { project: true, ..smr_wire::ApplyQuery::default() };
     let apply = async |text: &str, dry_run: bool| {
         let applied = it
+            .objects()
             .apply_request(
                 ApplyRequest {
                     dry_run,
-                    ..ApplyRequest::decode(text, "compose.yaml", &options).unwrap()
+                    ..smr_control::decode_apply(text, "compose.yaml", &options).unwrap()
                 },
                 &kim(),
             )
@@ -532,12 +546,12 @@ async fn objects_dropped_from_a_project_are_listed_until_removed() {
     let whole = [&service("web"), &service("db"), data].join("---\n");
     assert!(apply(&whole, false).await.is_empty());
     // Objects that were never part of the project are not orphans.
-    it.apply(&service("other"), "other.yaml", false, &kim()).await.unwrap();
+    it.objects().apply(&service("other"), "other.yaml", false, &kim()).await.unwrap();
     assert_eq!(apply(&service("web"), true).await, ["db"], "a volume has data, and is not named");
     assert_eq!(apply(&service("web"), false).await, ["db"]);
     assert_eq!(apply(&service("web"), false).await, ["db"], "it is still there");
     let db = ObjectKey::new(Kind::Containers, "shop", "db");
-    it.delete_all(vec![db], None, &kim()).await.unwrap();
+    it.objects().delete_all(vec![db], None, &kim()).await.unwrap();
     assert!(apply(&service("web"), false).await.is_empty());
 }
 

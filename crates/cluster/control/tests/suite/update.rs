@@ -36,7 +36,7 @@ async fn a_conflict_repeats_the_attempt_and_only_the_last_one_is_stored() {
     let spawned = tokio::spawn(async move { increment(&control, 2).await });
     assert_eq!(spawned.await.unwrap().unwrap(), 11);
     assert_eq!(fixture.rows(&KEYS_APPLIED).unwrap()[&1].revision, 11);
-    assert_eq!(fixture.events(&EventQuery::default()).await.unwrap().items.len(), 1);
+    assert_eq!(fixture.events().list(&EventQuery::default()).await.unwrap().items.len(), 1);
 }
 
 #[tokio::test]

@@ -36,14 +36,14 @@ fn stored(control: &Control) -> String {
 }
 
 async fn shown(control: &Control) -> Value {
-    control.get(&key(), false).await.unwrap().definition
+    control.objects().get(&key(), false).await.unwrap().definition
 }
 
 /// Rewrites the object and repository records in the old format, which encrypted only credentials.
 async fn make_old(it: &Fixture) {
     for prefix in [OBJECTS.prefix(), HISTORY.prefix()] {
         for kv in it.store().range(&RangeQuery::prefix(prefix)).unwrap().kvs {
-            let open = it.decode_history(&kv).unwrap();
+            let open = it.objects().decode_history(&kv).unwrap();
             let mut record: Value = serde_json::from_slice(&kv.value).unwrap();
             record["definition"] = serde_json::to_value(&open.definition).unwrap();
             for field in ["masked", "begun", "sealed"] {
@@ -81,8 +81,14 @@ async fn term(it: &Fixture) -> u64 {
 #[tokio::test]
 async fn values_are_stored_encrypted_and_shown_by_role() {
     let it = control().await;
-    it.apply(&database("1", "USER=app, PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
-    it.apply(&database("2", "USER=app, PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
+    it.objects()
+        .apply(&database("1", "USER=app, PASSWORD=hunter2"), "t", false, &kim())
+        .await
+        .unwrap();
+    it.objects()
+        .apply(&database("2", "USER=app, PASSWORD=hunter2"), "t", false, &kim())
+        .await
+        .unwrap();
     assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
 
     let viewer = it.for_role(Role::Viewer);
@@ -98,27 +104,30 @@ async fn values_are_stored_encrypted_and_shown_by_role() {
         let fields: Vec<&String> = definition["spec"].as_object().unwrap().keys().collect();
         assert_eq!(fields, ["image", "tag", "envs", "args", "readiness", "configuration"]);
     }
-    let listed = viewer.list(&ObjectQuery::default()).await.unwrap();
+    let listed = viewer.objects().list(&ObjectQuery::default()).await.unwrap();
     assert!(!serde_json::to_string(&listed).unwrap().contains(PASSWORD));
 }
 
 #[tokio::test]
 async fn a_masked_variable_keeps_its_value() {
     let it = control().await;
-    it.apply(&database("1", "USER=app, PASSWORD=secret"), "t", false, &kim()).await.unwrap();
+    it.objects()
+        .apply(&database("1", "USER=app, PASSWORD=secret"), "t", false, &kim())
+        .await
+        .unwrap();
     let masked = database("1", "PASSWORD=******, USER=app");
-    let changed = it.apply(&masked, "t", false, &kim()).await.unwrap();
+    let changed = it.objects().apply(&masked, "t", false, &kim()).await.unwrap();
     assert_eq!(changed.results[0].action, ApplyAction::Updated, "the order is another one");
     let definition = shown(&it.for_role(Role::Admin)).await;
     assert_eq!(definition["spec"]["envs"], json!(["PASSWORD=secret", "USER=app"]));
 
     // Applying a viewer's masked copy changes nothing.
     let mut text = shown(&it).await;
-    let same = it.apply(&text.to_string(), "t", false, &kim()).await.unwrap();
+    let same = it.objects().apply(&text.to_string(), "t", false, &kim()).await.unwrap();
     assert_eq!(same.results[0].action, ApplyAction::Unchanged);
 
     text["spec"]["envs"][1] = json!("OTHER=******");
-    let error = it.apply(&text.to_string(), "t", false, &kim()).await.unwrap_err();
+    let error = it.objects().apply(&text.to_string(), "t", false, &kim()).await.unwrap_err();
     assert_eq!(error.code(), Code::Invalid);
     assert!(error.to_string().contains("spec.envs[1]"), "{error}");
 }
@@ -126,9 +135,9 @@ async fn a_masked_variable_keeps_its_value() {
 #[tokio::test]
 async fn plaintext_from_an_older_version_is_encrypted_once_without_a_new_generation() {
     let it = control().await;
-    it.apply(&database("1", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
-    it.apply(&database("2", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
-    it.apply(&containers("g", "web"), "t", false, &kim()).await.unwrap();
+    it.objects().apply(&database("1", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
+    it.objects().apply(&database("2", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
+    it.objects().apply(&containers("g", "web"), "t", false, &kim()).await.unwrap();
     make_old(&it).await;
     assert!(stored(&it).contains(PASSWORD));
     // Values are masked for viewers even before they are encrypted.
@@ -136,19 +145,23 @@ async fn plaintext_from_an_older_version_is_encrypted_once_without_a_new_generat
     let before = it.object(&key()).await.unwrap().unwrap();
 
     let term = term(&it).await;
-    assert_eq!(it.encrypt_variables(term).await.unwrap(), 4, "object, two generations, repository");
+    assert_eq!(
+        it.objects().encrypt_variables(term).await.unwrap(),
+        4,
+        "object, two generations, repository"
+    );
     assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
     let after = it.object(&key()).await.unwrap().unwrap();
     assert_eq!((after.generation, &after.definition), (before.generation, &before.definition));
     assert!(after.revision > before.revision);
     assert_eq!(after.generation_revision(), before.revision, "it did not begin now");
-    assert_eq!(it.object_at(&key(), 1).await.unwrap().unwrap().definition.key(), key());
-    assert_eq!(it.gitops_status("g", "app").unwrap(), Some(repository()));
+    assert_eq!(it.objects().object_at(&key(), 1).await.unwrap().unwrap().definition.key(), key());
+    assert_eq!(it.projects().gitops_status("g", "app").unwrap(), Some(repository()));
 
     let revision = it.revision();
-    assert_eq!(it.encrypt_variables(term).await.unwrap(), 0);
+    assert_eq!(it.objects().encrypt_variables(term).await.unwrap(), 0);
     assert_eq!(it.revision(), revision);
-    it.apply(&database("3", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
+    it.objects().apply(&database("3", "PASSWORD=hunter2"), "t", false, &kim()).await.unwrap();
     let next = it.object(&key()).await.unwrap().unwrap();
     assert_eq!((next.generation, next.generation_revision()), (3, next.revision));
 }
@@ -157,17 +170,18 @@ async fn plaintext_from_an_older_version_is_encrypted_once_without_a_new_generat
 async fn differences_from_a_repository_are_stored_encrypted_and_shown_by_role() {
     let it = control().await;
     let gitops = "kind: gitops\nmeta: {group: g, name: app}\nspec: {repoURL: 'https://host/a.git', revision: main}\n";
-    it.apply(gitops, "t", false, &kim()).await.unwrap();
+    it.objects().apply(gitops, "t", false, &kim()).await.unwrap();
     let key = ObjectKey::new(Kind::Gitops, "g", "app");
     let term = term(&it).await;
-    it.report_gitops(term, &key, Some(&repository()), Vec::new()).await.unwrap();
+    it.projects().report_gitops(term, &key, Some(&repository()), Vec::new()).await.unwrap();
     assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
-    assert_eq!(it.gitops_status("g", "app").unwrap(), Some(repository()));
+    assert_eq!(it.projects().gitops_status("g", "app").unwrap(), Some(repository()));
     let values = |control: &Control| {
         let control = control.clone();
         async move {
-            let changes =
-                control.gitops_of("g", "app").await.unwrap().status.objects[0].changes.clone();
+            let changes = control.projects().gitops_of("g", "app").await.unwrap().status.objects[0]
+                .changes
+                .clone();
             changes.into_iter().map(|change| change.new.unwrap()).collect::<Vec<_>>()
         }
     };
@@ -186,15 +200,16 @@ async fn files_and_configurations_are_encrypted_and_masked_like_variables() {
     for kind in [Kind::Resource, Kind::Configuration] {
         let it = control().await;
         let (key, text) = files(kind, "OLD=hunter2");
-        it.apply(&text, "t", false, &kim()).await.unwrap();
-        it.apply(&files(kind, "NEW=hunter2").1, "t", false, &kim()).await.unwrap();
+        it.objects().apply(&text, "t", false, &kim()).await.unwrap();
+        it.objects().apply(&files(kind, "NEW=hunter2").1, "t", false, &kim()).await.unwrap();
         assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
 
-        let shown = async |role| it.for_role(role).get(&key, false).await.unwrap().definition;
+        let shown =
+            async |role| it.for_role(role).objects().get(&key, false).await.unwrap().definition;
         assert_eq!(shown(Role::Operator).await["spec"]["data"], json!({".env": "NEW=hunter2"}));
         let masked = shown(Role::Viewer).await;
         assert_eq!(masked["spec"]["data"], json!({".env": "******"}));
-        let same = it.apply(&masked.to_string(), "t", false, &kim()).await.unwrap();
+        let same = it.objects().apply(&masked.to_string(), "t", false, &kim()).await.unwrap();
         assert_eq!(same.results[0].action, ApplyAction::Unchanged);
 
         let mut status = repository();
@@ -209,14 +224,14 @@ async fn files_and_configurations_are_encrypted_and_masked_like_variables() {
         let plain_revision = RangeQuery::prefix("/smr/").at(it.revision());
 
         assert_eq!(
-            it.encrypt_variables(term(&it).await).await.unwrap(),
+            it.objects().encrypt_variables(term(&it).await).await.unwrap(),
             3,
             "two versions, repository"
         );
         assert!(!stored(&it).contains(PASSWORD), "{}", stored(&it));
         assert!(it.store().range(&plain_revision).is_err(), "a backup would contain it");
         assert_eq!(it.object(&key).await.unwrap().unwrap().generation, 2);
-        assert_eq!(it.gitops_status("g", "app").unwrap(), Some(status));
+        assert_eq!(it.projects().gitops_status("g", "app").unwrap(), Some(status));
     }
 }
 
@@ -238,15 +253,15 @@ async fn large_files_can_still_be_changed_and_migrated() {
     for (name, seed) in [("a", 1), ("a", 2), ("b", 3), ("c", 4)] {
         let text =
             files(Kind::Resource, &content(seed)).1.replacen("\"env\"", &format!("\"{name}\""), 1);
-        it.apply(&text, "t", false, &kim()).await.unwrap();
+        it.objects().apply(&text, "t", false, &kim()).await.unwrap();
     }
     make_old(&it).await;
     assert_eq!(
-        it.encrypt_variables(term(&it).await).await.unwrap(),
+        it.objects().encrypt_variables(term(&it).await).await.unwrap(),
         5,
         "four versions, repository"
     );
 
-    let object = it.get(&ObjectKey::new(Kind::Resource, "g", "a"), true).await.unwrap();
+    let object = it.objects().get(&ObjectKey::new(Kind::Resource, "g", "a"), true).await.unwrap();
     assert!(object.definition["spec"]["data"][".env"] == content(2));
 }

@@ -39,7 +39,7 @@ async fn a_worker_that_joins_a_new_cluster_gets_no_key() {
     let answer = join_as(&it, NodeRole::Worker, "192.0.2.2").await.unwrap();
 
     assert!(answer.data_key.expose().is_empty());
-    assert!(it.member(answer.id).unwrap().unwrap().restricted);
+    assert!(it.nodes().member(answer.id).unwrap().unwrap().restricted);
     assert_eq!(it.admin().exposures(now()).unwrap(), []);
 }
 
@@ -47,7 +47,7 @@ async fn a_worker_that_joins_a_new_cluster_gets_no_key() {
 async fn a_demoted_node_cannot_put_its_restriction_off_and_the_ca_is_then_exposed() {
     let it = founded().await;
     let id = join_as(&it, NodeRole::Voter, "192.0.2.2").await.unwrap().id;
-    it.put_node(&with_manifests(id)).await.unwrap();
+    it.nodes().put_node(&with_manifests(id)).await.unwrap();
     let demotion = NodePatch { role: Some(NodeRole::Worker), ..NodePatch::default() };
     it.admin().patch_node("node-2", &demotion, &kim()).await.unwrap();
 
@@ -61,26 +61,26 @@ async fn a_demoted_node_cannot_put_its_restriction_off_and_the_ca_is_then_expose
 async fn a_trusted_worker_waits_for_the_upgrade_and_for_its_manifests_to_move() {
     let it = founded().await;
     let id = join_as(&it, NodeRole::Voter, "192.0.2.2").await.unwrap().id;
-    let worker = Member { role: NodeRole::Worker, ..it.member(id).unwrap().unwrap() };
+    let worker = Member { role: NodeRole::Worker, ..it.nodes().member(id).unwrap().unwrap() };
     let of_0_6 =
         vec![MEMBERS.key(id).put(&worker), CLUSTER_SETTINGS.put(&ClusterSettings::default())];
     it.write(of_0_6).await.unwrap();
-    it.put_node(&NodeStatus { definitions: 24, ..node_status(id) }).await.unwrap();
+    it.nodes().put_node(&NodeStatus { definitions: 24, ..node_status(id) }).await.unwrap();
 
     assert_eq!(obstacles(&it), [Some(Obstacle::OlderMember("node-2".to_owned()))]);
     assert!(it.admin().convert_workers(true).await.is_err());
     assert!(join_as(&it, NodeRole::Worker, "192.0.2.3").await.is_err());
     assert_eq!(
-        (it.members().unwrap().len(), it.settings().unwrap().workers),
+        (it.nodes().members().unwrap().len(), it.nodes().settings().unwrap().workers),
         (2, WorkerTrust::Trusted)
     );
 
-    it.put_node(&with_manifests(id)).await.unwrap();
+    it.nodes().put_node(&with_manifests(id)).await.unwrap();
     assert_eq!(it.admin().convert_workers(true).await.unwrap(), Conversion::Obstructed);
     assert_eq!(obstacles(&it), [Some(Obstacle::ManagerKeys(with_manifests(id).manager_keys))]);
 
-    it.put_node(&node_status(id)).await.unwrap();
+    it.nodes().put_node(&node_status(id)).await.unwrap();
     assert_eq!(it.admin().convert_workers(true).await.unwrap(), Conversion::Done);
-    assert!(it.member(id).unwrap().unwrap().restricted);
+    assert!(it.nodes().member(id).unwrap().unwrap().restricted);
     assert!(it.row(&NODE_SETTINGS.key(id)).unwrap().unwrap().is_edge());
 }

@@ -80,7 +80,7 @@ impl ControlLoop {
             Desired::from_definitions(definitions, unreadable, used, &self.deps.network.borrow());
         desired.keep_volumes(self.controller.outlines());
         desired.recovery =
-            self.deps.control.last_recovery().unwrap_or_else(|_| "unknown".to_owned());
+            self.deps.control.nodes().last_recovery().unwrap_or_else(|_| "unknown".to_owned());
         desired.revision = self.controller.infrastructure_revision();
         self.controller.networks_lost(&desired.lost_bridges);
         self.deps.desired.send_if_modified(|current| {

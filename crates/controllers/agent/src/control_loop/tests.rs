@@ -60,7 +60,7 @@ async fn apply(control: &Control, tag: &str) {
         "kind: containers\nmeta: {{group: g, name: web}}\nspec: {{image: i, tag: '{tag}'}}\n"
     );
     let actor = smr_control::Actor { name: "kim".to_owned(), role: Role::Admin };
-    control.apply(&definition, "test.yaml", false, &actor).await.unwrap();
+    control.objects().apply(&definition, "test.yaml", false, &actor).await.unwrap();
 }
 
 /// A starting node waits to catch up with the cluster, but only up to a timeout.

@@ -82,7 +82,7 @@ impl Jobs {
     pub(crate) fn review_fences(&self) -> Result<(), PlanError> {
         // The lock keeps the messages in the order of the states that they were made from.
         let mut fences = lock(&self.copies.fences);
-        let Review { restrictions, obsolete } = fences.review(&self.control.data_plan())?;
+        let Review { restrictions, obsolete } = fences.review(&self.control.data().data_plan())?;
         self.controller.change(|replicas| replicas.restrict_copies(restrictions));
         if let Some(directory) = &self.copies.fence_directory {
             for first in &obsolete {

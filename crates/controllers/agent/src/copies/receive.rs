@@ -48,7 +48,7 @@ impl CopyReceiver {
         body: Chunks,
     ) -> Result<Chunks, Failure> {
         let jobs = Arc::clone(&self.0);
-        let admitted = || jobs.control.data_plan().admit_pass(caller, request);
+        let admitted = || jobs.control.data().data_plan().admit_pass(caller, request);
         if admitted()?.is_none() {
             let _ = tokio::time::timeout(CONFIRM_TIMEOUT, jobs.control.strict_barrier()).await;
         }
@@ -120,11 +120,12 @@ impl Jobs {
         let SetMember { key, generation, .. } = member;
         let object = self
             .control
+            .objects()
             .generation(&key.object(), *generation)?
             .ok_or(Failure::DefinitionChanged)?
             .into_runnable();
         let rendered =
-            self.control.render_here(&object, key.index)?.map_err(Failure::Restricted)?;
+            self.control.objects().render_here(&object, key.index)?.map_err(Failure::Restricted)?;
         let init = rendered
             .init
             .as_ref()

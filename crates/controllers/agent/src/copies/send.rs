@@ -61,7 +61,7 @@ impl Work<'_> {
                 }
             };
         let set = &stored.copy.set;
-        let target = self.jobs.control.data_plan().node_name(stored.node);
+        let target = self.jobs.control.data().data_plan().node_name(stored.node);
         let sender = Sender {
             work: self,
             copier: Copier::new(
@@ -121,7 +121,7 @@ impl Sender<'_> {
                 for source in self.set.sources() {
                     work.jobs.examine(source).await?;
                 }
-                work.jobs.control.data_plan().check_source(work.replica, self.to)?;
+                work.jobs.control.data().data_plan().check_source(work.replica, self.to)?;
             }
             CopyCommand::Open => self.open().await?,
             CopyCommand::SendLive => {

@@ -63,7 +63,9 @@ impl Backups<'_> {
             .await
             .map_err(|cause| after_snapshot(Failure::Retention(Box::new(cause))))?;
         // Only a node can tell that the image has further volumes with files.
-        if let Some(Hazard { message, hint, .. }) = work.jobs.control.hazard_of_dump(work.replica) {
+        if let Some(Hazard { message, hint, .. }) =
+            work.jobs.control.objects().hazard_of_dump(work.replica)
+        {
             return Err(after_snapshot(Failure::VolumesBesideDump(format!("{message}; {hint}"))));
         }
 

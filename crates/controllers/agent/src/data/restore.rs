@@ -23,7 +23,7 @@ impl Backups<'_> {
     ) -> Result<Snapshot> {
         let work = self.work;
         let (replica, mounts) = if work.jobs.control.has_row(&ASSIGNMENTS.key(work.replica))?
-            || !work.jobs.control.data_plan().can_restore_unassigned(work.replica)?
+            || !work.jobs.control.data().data_plan().can_restore_unassigned(work.replica)?
         {
             let (replica, mounts) = self.claimed_data().await?;
             (Some(replica), mounts)
@@ -37,7 +37,8 @@ impl Backups<'_> {
         }
         let restored = snapshot.select(&mounts)?;
         // The helper creates what is missing. If the restore fails, that must still count as lost.
-        let is_incomplete = work.jobs.control.data_plan().has_incomplete_restore(work.replica)?;
+        let is_incomplete =
+            work.jobs.control.data().data_plan().has_incomplete_restore(work.replica)?;
         let mut lost = Vec::new();
         for mount in restored.chunks(1) {
             if let Err(Failure::FilesGone(source)) = self.examine(mount).await {
@@ -102,7 +103,8 @@ impl Backups<'_> {
 
     /// Returns the mounts of a replica that this node has not rendered.
     fn recorded_mounts(&self) -> Result<Vec<Mount>> {
-        let volumes = self.work.jobs.control.data_plan().written_volumes(self.work.replica)?;
+        let volumes =
+            self.work.jobs.control.data().data_plan().written_volumes(self.work.replica)?;
         let mounts = volumes.into_iter().map(|volume| Mount {
             kind: if volume.kind == VolumeOrigin::Bind {
                 MountKind::Bind

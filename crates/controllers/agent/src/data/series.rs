@@ -44,7 +44,7 @@ impl Backups<'_> {
         let ids: BTreeMap<_, _> = mounts.iter().map(|it| (it.target.clone(), id_of(it))).collect();
         let is_other_data = if self.record.ids.is_empty() {
             // Older versions have recorded no ids, and forgotten data takes its series along.
-            let volumes = control.data_plan().written_volumes(self.work.replica)?;
+            let volumes = control.data().data_plan().written_volumes(self.work.replica)?;
             volumes
                 .iter()
                 .any(|it| covered.contains_key(&it.source) && listing.predates(&self.series, it))
@@ -91,7 +91,7 @@ impl Backups<'_> {
         if self.record.target != self.target_digest() {
             return Ok(None);
         }
-        let plan = self.work.jobs.control.data_plan();
+        let plan = self.work.jobs.control.data().data_plan();
         Ok(Some(plan.own_backups_until(self.work.replica, &self.record)?))
     }
 

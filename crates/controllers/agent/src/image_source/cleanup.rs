@@ -198,13 +198,13 @@ impl ImageSource {
     /// Returns the digests, ids and fully qualified tags of the images of all kept releases, on
     /// whichever node they run, and of the cluster's pushed and pulled tags.
     async fn needed_images(&self) -> Result<BTreeSet<String>, Failure> {
-        let stored = self.control.objects().await?;
+        let stored = self.control.objects().snapshot().await?;
         if let Some(key) = stored.unreadable.iter().find(|it| it.kind == Kind::Containers) {
             return Err(format!("`{key}` cannot be read, and may need any of them").into());
         }
         let mut needed = BTreeSet::new();
         for object in stored.objects.iter().filter(|it| it.key().kind == Kind::Containers) {
-            for release in self.control.kept_generations(object)? {
+            for release in self.control.objects().kept_generations(object)? {
                 let Spec::Containers(main, init) = &release.definition.spec else { continue };
                 for reference in init.iter().chain([main]).map(|it| it.image_reference()) {
                     needed.insert(match reference.split_once('@') {
@@ -218,7 +218,7 @@ impl ImageSource {
                 needed.extend(recorded.flat_map(|it| [it.digest, it.id]));
             }
         }
-        let tagged = self.control.tagged_images()?.into_values();
+        let tagged = self.control.images().tagged_images()?.into_values();
         needed.extend(tagged.flat_map(|it| [it.digest, it.registry_digest]));
         Ok(needed)
     }

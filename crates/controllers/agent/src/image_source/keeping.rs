@@ -30,7 +30,7 @@ impl ImageSource {
                 continue;
             }
             let started = Instant::now();
-            let wanted = self.control.images_to_keep();
+            let wanted = self.control.images().images_to_keep();
             // With thousands of services, the passes still take only a small part of the time.
             let pause = PASS_INTERVAL.max(50 * started.elapsed()).min(CHECK_INTERVAL / 3);
             is_idle = wanted.as_ref().is_ok_and(Vec::is_empty);

@@ -182,11 +182,11 @@ impl ImageSource {
     async fn record_container(&self, container: &Container) -> Option<()> {
         let owner = container.ownership.as_ref().filter(|_| !container.image_id.is_empty())?;
         let key = owner.replica.object();
-        let object = &match self.control.object_at(&key, owner.generation).await.ok()? {
+        let object = &match self.control.objects().object_at(&key, owner.generation).await.ok()? {
             Some(object) => object,
             // A container outlives the history if only the replica count changes.
             None => {
-                let kept = self.control.history(&key).await.ok()?;
+                let kept = self.control.objects().history(&key).await.ok()?;
                 kept.into_iter().find(|it| it.generation > owner.generation)?
             }
         };
@@ -209,7 +209,7 @@ impl ImageSource {
         let found = self.describe(&tag, &container.image_id, arch).await;
         let found = RecordedImage { time: container.created_at, ..found };
         let add = |images: &mut TagImages| images.add_running(&found, owner.replica.index);
-        let recorded = self.control.record_image(&key, object.generation, &tag, add).await;
+        let recorded = self.control.images().record_image(&key, object.generation, &tag, add).await;
         recorded.inspect_err(|error| log_failure(&owner.replica, error)).ok().map(drop)
     }
 
@@ -226,14 +226,17 @@ impl ImageSource {
         let assigned = || Some(self.control.row(&ASSIGNMENTS.key(replica)).ok()??.generation);
         let Some(generation) = generation.or_else(assigned) else { return Ok(None) };
         let key = replica.object();
-        let object = self.control.object_at(&key, generation).await.ok().flatten();
+        let object = self.control.objects().object_at(&key, generation).await.ok().flatten();
         let Some(object) = object.filter(|it| records(it, tag)) else { return Ok(None) };
         let images = match object.inputs.recorded.0.get(tag) {
             Some(images) => images.clone(),
             None if !self.can_record() => TagImages::default(),
-            None => {
-                self.control.record_image(&key, generation, tag, |_| ()).await.unwrap_or_default()
-            }
+            None => self
+                .control
+                .images()
+                .record_image(&key, generation, tag, |_| ())
+                .await
+                .unwrap_or_default(),
         };
         Ok(Some(ReleaseTag { replica, tag, object, arch: self.arch().await?, images }))
     }
@@ -242,10 +245,13 @@ impl ImageSource {
     /// so a failure only leaves the tag unrecorded.
     async fn record(&self, release: &mut ReleaseTag<'_>, image: &RecordedImage) {
         let has_leader = self.control.store().leadership().borrow().leader.is_some();
-        if let Some(manager) = self.control.manager().filter(|_| has_leader) {
+        if let Some(manager) = self.control.nodes().manager().filter(|_| has_leader) {
             manager.record_image(release.replica, release.tag, image).await;
-            let object =
-                self.control.object_at(&release.replica.object(), release.object.generation).await;
+            let object = self
+                .control
+                .objects()
+                .object_at(&release.replica.object(), release.object.generation)
+                .await;
             let images =
                 object.ok().flatten().and_then(|mut it| it.inputs.recorded.0.remove(release.tag));
             release.images = images.unwrap_or_default();
@@ -257,6 +263,7 @@ impl ImageSource {
         let (key, generation) = (release.replica.object(), release.object.generation);
         match self
             .control
+            .images()
             .record_image(&key, generation, release.tag, |it| it.add_first(image))
             .await
         {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use smr_control::Control;
+use smr_keyspace::INVENTORIES;
 use smr_model::{Event, Inventory, Made, MadeState};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -33,7 +34,7 @@ pub(super) async fn run(
         let events = events(&persisted, &inventory, Timestamp::now());
         let stored = tokio::select! {
             () = stop.cancelled() => return,
-            stored = control.put_inventory(&inventory, events) => stored,
+            stored = put_inventory(&control, &inventory, events) => stored,
         };
         delay = match stored {
             Ok(()) => {
@@ -67,6 +68,22 @@ fn events(before: &Inventory, now: &Inventory, time: Timestamp) -> Vec<Event> {
     });
     let degraded = degraded.map(|item| event(item, item.state, &item.message));
     degraded.chain(recovered.map(|item| event(item, MadeState::Ready, ""))).collect()
+}
+
+/// Stores this node's inventory and its events in one transaction.
+async fn put_inventory(
+    control: &Control,
+    inventory: &Inventory,
+    mut events: Vec<Event>,
+) -> Result<(), smr_control::Error> {
+    let mut ops = vec![INVENTORIES.key(control.node_id()).put(inventory)];
+    if !events.is_empty() {
+        for event in &mut events {
+            control.node_name().clone_into(&mut event.node);
+        }
+        ops.push(control.event_op(&events).await?);
+    }
+    control.write(ops).await.map(drop)
 }
 
 #[cfg(test)]

@@ -280,7 +280,7 @@ impl Provisioner<'_> {
     async fn ensure_volume(self, request: &VolumeRequest, is_used: bool) -> Outcome {
         let held_data = || {
             crate::volume_checks::is_plain(request)
-                && self.control.data_plan().is_recorded_here(&request.name).unwrap_or(true)
+                && self.control.data().data_plan().is_recorded_here(&request.name).unwrap_or(true)
         };
         match self.engine.volume_exists(&request.name).await {
             Ok(false) if !is_used => return Outcome::new(MadeState::Unused, ""),

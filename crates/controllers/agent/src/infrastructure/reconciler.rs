@@ -56,7 +56,7 @@ impl Reconciler {
         stop: CancellationToken,
     ) {
         // An unreadable inventory is rewritten.
-        let stored = self.control.inventory().unwrap_or_default();
+        let stored = self.control.objects().inventory().unwrap_or_default();
         let mut queue = WorkQueue::from_inventory(&stored);
         let (inventory, updates) = watch::channel(stored.clone());
         let reporter = inventory_reporter::run(self.control.clone(), stored, updates, stop.clone());

@@ -244,7 +244,7 @@ impl Run<'_> {
 
 /// Returns the job of a run as a generation of its object defines it.
 fn job_at(control: &Control, key: &RunKey, generation: u64) -> Option<Job> {
-    let object = control.generation(&key.replica.object(), generation).ok()??;
+    let object = control.objects().generation(&key.replica.object(), generation).ok()??;
     let Spec::Containers(spec, _) = object.definition.spec else { return None };
     spec.jobs.into_iter().find(|job| job.name == key.job)
 }

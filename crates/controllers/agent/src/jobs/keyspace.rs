@@ -9,7 +9,7 @@ use super::{Jobs, back_off};
 
 impl Jobs {
     fn plan<T, E>(&self, decide: impl Fn(&mut Plan<'_>) -> Result<T, E>) -> Result<(T, Txn), E> {
-        let mut plan = self.control.data_plan();
+        let mut plan = self.control.data().data_plan();
         Ok((decide(&mut plan)?, plan.into_changes().txn))
     }
 

@@ -31,7 +31,7 @@ impl Run<'_> {
         };
         let outcome = outcome.map_err(|mut failure| {
             let is_incomplete =
-                || self.jobs.control.data_plan().has_incomplete_restore(work.replica);
+                || self.jobs.control.data().data_plan().has_incomplete_restore(work.replica);
             if matches!(task, Task::Restore { .. }) && is_incomplete().unwrap_or(false) {
                 failure = Failure::LeftIncomplete(Box::new(failure));
             }

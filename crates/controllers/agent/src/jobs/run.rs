@@ -82,6 +82,7 @@ impl Run<'_> {
         let reason = self.until(|| {
             self.jobs
                 .control
+                .data()
                 .data_plan()
                 .reason_to_stop(&self.key)
                 .unwrap_or_else(|error| Some(error.into()))

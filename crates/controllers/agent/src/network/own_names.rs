@@ -47,7 +47,8 @@ impl NodeNetwork {
             return;
         }
         let Some((own, external)) = self.own_and_external(spec) else { return };
-        let names = control.service_names_on(group, &own).into_iter().take(MAX_HIDDEN_NAMES);
+        let names =
+            control.nodes().service_names_on(group, &own).into_iter().take(MAX_HIDDEN_NAMES);
         let names: BTreeSet<_> = names.collect();
         if names.is_empty() {
             return;

@@ -14,7 +14,8 @@ pub(crate) async fn assign(control: &Control, node: impl Fn(&ReplicaKey) -> u64)
 
 /// Like [`assign`], but also picks a generation, which is capped at the current one.
 pub(crate) async fn assign_at(control: &Control, node: impl Fn(&ReplicaKey) -> (u64, u64)) -> u64 {
-    let smr_control::ObjectSnapshot { objects, unreadable, .. } = control.objects().await.unwrap();
+    let smr_control::ObjectSnapshot { objects, unreadable, .. } =
+        control.objects().snapshot().await.unwrap();
     let mut wanted: BTreeMap<String, Assignment> = BTreeMap::new();
     for object in objects {
         let Spec::Containers(spec, _) = &object.definition.spec else { continue };

@@ -53,7 +53,7 @@ async fn a_replica_keeps_the_previous_secret_until_it_is_rolled_out() {
     node.until_running(&["shop-web-1"]).await;
     // The next generation is not assigned yet.
     let text = secret("one", "new");
-    let applied = node.control.apply(&text, "test.yaml", false, &kim()).await.unwrap();
+    let applied = node.control.objects().apply(&text, "test.yaml", false, &kim()).await.unwrap();
     assert_eq!(applied.followers.len(), 1);
     // The agent reloads everything and recreates the container.
     node.kill_agent().await;

@@ -16,15 +16,15 @@ const DATA: &str = "volumes: [{type: volume, name: data, mountPoint: /data}]";
 /// Removes `containers/shop/db` as the control API does, and waits until the node is done.
 async fn remove_db(node: &Node, with_volumes: bool) -> DeleteResponse {
     let keys = vec![ObjectKey::new(Kind::Containers, "shop", "db")];
-    let done = node.control.delete_all(keys, None, &kim()).await.unwrap();
-    let done = node.control.settle_image_volumes(done, with_volumes).await.unwrap();
+    let done = node.control.objects().delete_all(keys, None, &kim()).await.unwrap();
+    let done = node.control.data().settle_image_volumes(done, with_volumes).await.unwrap();
     assign(&node.control, |_| 1).await;
     node.until_running(&[]).await;
     done
 }
 
 async fn listed(node: &Node) -> Vec<String> {
-    node.control.volumes().await.unwrap().items.into_iter().map(|it| it.source).collect()
+    node.control.data().volumes().await.unwrap().items.into_iter().map(|it| it.source).collect()
 }
 
 fn mounted(node: &Node) -> Vec<String> {
@@ -32,7 +32,7 @@ fn mounted(node: &Node) -> Vec<String> {
 }
 
 async fn warnings(node: &Node, text: &str) -> String {
-    let done = node.control.apply(text, "test.yaml", false, &kim()).await.unwrap();
+    let done = node.control.objects().apply(text, "test.yaml", false, &kim()).await.unwrap();
     assign(&node.control, |_| 1).await;
     done.warnings.into_iter().map(|it| it.message).collect()
 }
@@ -65,7 +65,8 @@ async fn a_volume_of_the_image_outlives_its_object_unless_it_is_empty_or_discard
     remove_db(&node, false).await;
 
     assert_eq!(remove_db(&node, true).await.missing, [], "its volumes were still there");
-    node.until("the record is gone", |_| node.control.replica_volumes().unwrap().is_empty()).await;
+    node.until("the record is gone", |_| node.control.data().replica_volumes().unwrap().is_empty())
+        .await;
     node.stop_agent().await;
     assert!(!node.engine.volume_exists("shop-db-1.data").await.unwrap());
 }
@@ -78,12 +79,12 @@ async fn a_discarded_volume_that_is_used_again_is_no_longer_discarded() {
     node.until_running(&["shop-db-1"]).await;
     node.stop_agent().await;
     let keys = vec![ObjectKey::new(Kind::Containers, "shop", "db")];
-    let done = node.control.delete_all(keys, None, &kim()).await.unwrap();
-    node.control.settle_image_volumes(done, true).await.unwrap();
+    let done = node.control.objects().delete_all(keys, None, &kim()).await.unwrap();
+    node.control.data().settle_image_volumes(done, true).await.unwrap();
     node.apply(&containers("db", "1", 1, "")).await;
     node.start_agent().await;
     node.until("the volume is claimed again", |_| {
-        let records = node.control.replica_volumes().unwrap();
+        let records = node.control.data().replica_volumes().unwrap();
         records.values().flat_map(|it| &it.volumes).all(|it| !it.is_discarded)
     })
     .await;
@@ -129,7 +130,7 @@ async fn a_declared_volume_that_held_data_is_created_again_only_on_request() {
     .await;
     assert!(!node.engine.volume_exists("shop-data").await.unwrap());
 
-    node.control.forget_volumes("shop", "db", None, &kim()).await.unwrap();
+    node.control.data().forget_volumes("shop", "db", None, &kim()).await.unwrap();
     node.until_running(&["shop-db-1"]).await;
     assert_eq!(node.engine.volume("shop-data").await.unwrap().unwrap().labels["tier"], "db");
 }
@@ -177,12 +178,14 @@ async fn a_volume_object_neither_hides_nor_drops_a_volume_silently() {
     let mut node = Node::without_agent().await;
     node.engine.add_foreign_volume("data");
     node.start_agent().await;
-    node.until("the node's list", |_| !node.control.node_volumes().unwrap().is_empty()).await;
+    node.until("the node's list", |_| !node.control.data().node_volumes().unwrap().is_empty())
+        .await;
     let said = warnings(&node, &(volume("") + &containers("db", "1", 1, DATA))).await;
     assert!(said.contains("`engineName: data`"), "{said}");
     node.until_running(&["shop-db-1"]).await;
 
-    let renamed = node.control.apply(&volume("engineName: data"), "test.yaml", false, &kim()).await;
+    let renamed =
+        node.control.objects().apply(&volume("engineName: data"), "test.yaml", false, &kim()).await;
     let error = format!("{:?}", renamed.unwrap_err());
     assert!(error.contains("would delete `shop-data`"), "{error}");
 }
@@ -233,7 +236,7 @@ async fn an_image_that_moves_its_volume_replaces_nothing_until_the_data_is_forgo
     .await;
     assert!(node.engine.inspect(&first).await.unwrap().unwrap().is_running());
 
-    node.control.forget_volumes("shop", "db", None, &kim()).await.unwrap();
+    node.control.data().forget_volumes("shop", "db", None, &kim()).await.unwrap();
     node.until_running(&["shop-db-1"]).await;
     assert_eq!(mounted(&node), ["data", "shop-db-1.data_18"]);
 }

@@ -80,7 +80,7 @@ async fn a_tag_resolves_to_the_pushed_image() {
     let node = node().await;
     node.engine.set_pull("web:3", Ok(()));
     let digest = "memory:web:3";
-    node.control.record_pushed_image("web:3", digest, "", &kim()).await.unwrap();
+    node.control.images().record_pushed_image("web:3", digest, "", &kim()).await.unwrap();
     node.apply(&containers("web", "3", 1, "")).await;
     let statuses = node.until_running(&["shop-web-1"]).await;
     assert_eq!(statuses["shop-web-1"].image_digest, digest);

@@ -25,7 +25,7 @@ async fn until(node: &Node, what: &str, wanted: impl Fn(&Inventory) -> bool) -> 
     let mut changes = node.control.store().watch(INVENTORIES.range(), None).unwrap();
     let met = async {
         loop {
-            let inventory = node.control.inventory().unwrap();
+            let inventory = node.control.objects().inventory().unwrap();
             if wanted(&inventory) {
                 return inventory;
             }
@@ -33,7 +33,7 @@ async fn until(node: &Node, what: &str, wanted: impl Fn(&Inventory) -> bool) -> 
         }
     };
     let met = tokio::time::timeout(DEADLINE, met).await;
-    met.unwrap_or_else(|_| panic!("{what}: {:?}", node.control.inventory()))
+    met.unwrap_or_else(|_| panic!("{what}: {:?}", node.control.objects().inventory()))
 }
 
 #[tokio::test]
@@ -44,7 +44,7 @@ async fn a_creation_failure_and_its_resolution_are_reported() {
     until(&node, "failed", |reported| reported.state_of(&front(), 0).0 == MadeState::Failed).await;
     until(&node, "ready", |reported| reported.state_of(&front(), 0).0 == MadeState::Ready).await;
     let query = smr_wire::EventQuery { resource: Some(front().to_string()), ..Default::default() };
-    let events = node.control.events(&query).await.unwrap().items.into_iter();
+    let events = node.control.events().list(&query).await.unwrap().items.into_iter();
     let kinds: Vec<String> = events.map(|event| event.kind).collect();
     assert_eq!(kinds, ["applied", "failed", "ready"]);
 }
@@ -62,7 +62,7 @@ async fn a_changed_volume_differs_and_a_removed_one_is_reported_until_it_is_gone
     node.remove(Kind::Containers, "shop", "web").await;
     node.until("no replica is left", |all| all.is_empty()).await;
     // An apply is refused once the cluster knows of the volume.
-    node.control.forget_removed_volume("shop-data").await.unwrap();
+    node.control.data().forget_removed_volume("shop-data").await.unwrap();
     node.apply(&VOLUME.replace("local", "local, driver_opts: {size: 1g}")).await;
     let reported =
         until(&node, "differs", |reported| reported.state_of(&data, 0).0 == MadeState::Differs)
@@ -85,7 +85,7 @@ async fn a_changed_volume_differs_and_a_removed_one_is_reported_until_it_is_gone
     };
     node.apply(&others.clone().map(definition).collect::<String>()).await;
     let keys: Vec<_> = [data.clone()].into_iter().chain(others).collect();
-    let response = node.control.delete_all(keys.clone(), None, &kim()).await.unwrap();
+    let response = node.control.objects().delete_all(keys.clone(), None, &kim()).await.unwrap();
     assert_eq!(response.deleted, keys);
     let revision = response.revision;
     until(&node, "gone", |reported| reported.leftover_reason(&data, revision).is_none()).await;

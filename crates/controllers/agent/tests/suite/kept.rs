@@ -15,7 +15,7 @@ fn web() -> ReplicaKey {
 }
 
 async fn request(node: &Node, request: RunRequest) {
-    node.control.request_run(&web(), &request, &kim()).await.unwrap();
+    node.control.replicas().request_run(&web(), &request, &kim()).await.unwrap();
 }
 
 async fn until_exits(node: &Node, exits: u64, state: ReplicaState) {
@@ -32,9 +32,9 @@ async fn smrctl_commands_crashes_and_changes_in_place_keep_the_container() {
     node.apply(&containers("web", "1", 1, "keepContainer: true\nengineName: Web.previous")).await;
     until_exits(&node, 0, ReplicaState::Running).await;
     let id = node.id("Web.previous");
-    node.control.set_stopped("shop", "web", true, &kim()).await.unwrap();
+    node.control.replicas().set_stopped("shop", "web", true, &kim()).await.unwrap();
     until_exits(&node, 1, ReplicaState::Stopped).await;
-    node.control.set_stopped("shop", "web", false, &kim()).await.unwrap();
+    node.control.replicas().set_stopped("shop", "web", false, &kim()).await.unwrap();
     until_exits(&node, 1, ReplicaState::Running).await;
     node.restart("shop", "web").await;
     until_exits(&node, 2, ReplicaState::Running).await;
@@ -89,7 +89,7 @@ async fn an_object_is_done_only_after_its_last_run_and_takes_its_anonymous_volum
     node.engine.declare_volumes("web:1", &["/data"]);
     node.apply(&containers("web", "1", 1, &format!("{MANUAL}\nremoveWhenDone: true"))).await;
     let is_removed = async || {
-        assert!(node.control.remove_if_done(&web().object(), &kim()).await.unwrap());
+        assert!(node.control.replicas().remove_if_done(&web().object(), &kim()).await.unwrap());
         node.control.object(&web().object()).await.unwrap().is_none()
     };
     until_exits(&node, 0, ReplicaState::Stopped).await;

@@ -42,7 +42,7 @@ impl Pair {
     }
 
     async fn apply(&self, text: &str, node: impl Fn(&ReplicaKey) -> u64) {
-        self.one.control.apply(text, "test.yaml", false, &kim()).await.unwrap();
+        self.one.control.objects().apply(text, "test.yaml", false, &kim()).await.unwrap();
         self.assign(node).await;
     }
 
@@ -191,7 +191,11 @@ async fn new_definitions_reach_replicas_one_by_one() {
     pair.until_only_on(&second, 1).await;
     let before = pair.one.ids();
     pair.one.engine.take_calls();
-    control.apply(&containers("web", "2", 2, ""), "test.yaml", false, &kim()).await.unwrap();
+    control
+        .objects()
+        .apply(&containers("web", "2", 2, ""), "test.yaml", false, &kim())
+        .await
+        .unwrap();
     // This also holds for a restarted agent, which has the first definition only in the history.
     pair.one.kill_agent().await;
     pair.one.start_agent().await;

@@ -95,7 +95,8 @@ async fn disturb(node: &mut Node, numbers: &mut Numbers) {
                 let status = statuses.values().nth(numbers.below(count) as usize).unwrap();
                 let name = status.key.generated_name();
                 // It may be gone by now.
-                let _ = node.control.restart("shop", &name, &crate::support::kim()).await;
+                let _ =
+                    node.control.replicas().restart("shop", &name, &crate::support::kim()).await;
             }
         }
     }
@@ -103,7 +104,7 @@ async fn disturb(node: &mut Node, numbers: &mut Numbers) {
 
 /// Returns the digest of every desired container, by name.
 async fn wanted(node: &Node) -> BTreeMap<String, String> {
-    let stored = node.control.objects().await.unwrap().objects;
+    let stored = node.control.objects().snapshot().await.unwrap().objects;
     let updated: BTreeMap<ObjectKey, _> = stored.iter().map(|o| (o.key(), o.updated)).collect();
     let objects: BTreeMap<ObjectKey, Definition> =
         stored.iter().map(|o| (o.key(), o.definition.clone())).collect();
@@ -139,7 +140,7 @@ async fn any_history_converges_to_the_desired_state() {
         node.apply(&containers("a", "2", 2, "")).await;
         // A restart resets the backoff from earlier failures.
         for name in NAMES {
-            let _ = node.control.restart("shop", name, &crate::support::kim()).await;
+            let _ = node.control.replicas().restart("shop", name, &crate::support::kim()).await;
         }
         let wanted = wanted(&node).await;
         println!("seed {seed}: {} replicas", wanted.len());

@@ -97,7 +97,7 @@ impl Pair {
                 "definitions": smr_model::DEFINITIONS_VERSION});
             store.put(&NODES.path(id), status.to_string()).await.unwrap();
             build(node, "web:3", image).await;
-            node.control.set_registries(engines.clone());
+            node.control.images().set_registries(engines.clone());
             node.images = Some(engines.clone());
             node.start_agent().await;
         }
@@ -106,7 +106,8 @@ impl Pair {
 
     /// Applies a definition and returns the warnings.
     async fn apply(&self, text: &str) -> String {
-        let done = self.nodes[0].control.apply(text, "test.yaml", false, &kim()).await.unwrap();
+        let done =
+            self.nodes[0].control.objects().apply(text, "test.yaml", false, &kim()).await.unwrap();
         done.warnings.into_iter().map(|it| it.message).collect()
     }
 
@@ -139,7 +140,11 @@ impl Pair {
 
     async fn roll_back(&self, to: u64) {
         let control = &self.nodes[0].control;
-        control.change_rollout("shop", "web", RolloutAction::Undo, Some(to), &kim()).await.unwrap();
+        control
+            .releases()
+            .change_rollout("shop", "web", RolloutAction::Undo, Some(to), &kim())
+            .await
+            .unwrap();
     }
 
     /// Makes the stored records look like those of a version that recorded no images.

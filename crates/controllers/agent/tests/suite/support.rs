@@ -140,7 +140,7 @@ impl Node {
     }
 
     pub(crate) async fn apply(&self, text: &str) {
-        if let Err(error) = self.control.apply(text, "test.yaml", false, &kim()).await {
+        if let Err(error) = self.control.objects().apply(text, "test.yaml", false, &kim()).await {
             panic!("{error}: {error:?}");
         }
         self.assign().await;
@@ -153,7 +153,7 @@ impl Node {
 
     /// Applies definitions and waits until the statuses reflect them.
     pub(crate) async fn apply_and_settle(&self, text: &str) {
-        self.control.apply(text, "test.yaml", false, &kim()).await.unwrap();
+        self.control.objects().apply(text, "test.yaml", false, &kim()).await.unwrap();
         let revision = self.assign().await;
         let (agent, _) = self.agent.as_ref().expect("an agent runs");
         let mut settled = agent.settled();
@@ -163,16 +163,16 @@ impl Node {
 
     pub(crate) async fn remove(&self, kind: Kind, group: &str, name: &str) {
         let key = ObjectKey::new(kind, group, name);
-        self.control.delete_all(vec![key], None, &kim()).await.unwrap();
+        self.control.objects().delete_all(vec![key], None, &kim()).await.unwrap();
         self.assign().await;
     }
 
     pub(crate) async fn restart(&self, group: &str, name: &str) {
-        self.control.restart(group, name, &kim()).await.unwrap();
+        self.control.replicas().restart(group, name, &kim()).await.unwrap();
     }
 
     pub(crate) async fn statuses(&self) -> Statuses {
-        let (_, statuses) = self.control.statuses().await.unwrap();
+        let (_, statuses) = self.control.replicas().statuses().await.unwrap();
         statuses.into_iter().map(|status| (status.key.generated_name(), status)).collect()
     }
 
@@ -274,7 +274,15 @@ impl Node {
     pub(crate) async fn events(&self, key: &ReplicaKey) -> Vec<String> {
         let resource = format!("containers/{}/{}", key.group, key.generated_name());
         let query = smr_wire::EventQuery { resource: Some(resource), ..Default::default() };
-        self.control.events(&query).await.unwrap().items.into_iter().map(|e| e.kind).collect()
+        self.control
+            .events()
+            .list(&query)
+            .await
+            .unwrap()
+            .items
+            .into_iter()
+            .map(|e| e.kind)
+            .collect()
     }
 }
 

@@ -10,7 +10,7 @@ use crate::support::{DEADLINE, Node, containers};
 /// Waits until the node's published volumes satisfy `wanted`.
 async fn until(node: &Node, what: &str, wanted: impl Fn(&NodeVolumes) -> bool) -> NodeVolumes {
     let mut changes = node.control.store().watch(VOLUMES.range(), None).unwrap();
-    let reported = || node.control.node_volumes().unwrap().remove(&1).unwrap_or_default();
+    let reported = || node.control.data().node_volumes().unwrap().remove(&1).unwrap_or_default();
     let met = async {
         while !wanted(&reported()) {
             changes.next().await.unwrap().unwrap();

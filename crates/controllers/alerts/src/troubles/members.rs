@@ -34,7 +34,7 @@ impl MemberChecks {
         }
 
         // One that is down has its own problem.
-        let health = control.node_health().unwrap_or_default();
+        let health = control.nodes().node_health().unwrap_or_default();
         let mut members = store.members_status();
         members.retain(|member| {
             member.id != control.node_id()

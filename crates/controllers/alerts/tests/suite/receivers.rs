@@ -15,7 +15,7 @@ async fn every_webhook_gets_its_payload_format() {
         "kind: secret\nmeta: {{group: ops, name: ntfy}}\nspec: {{data: {{url: 'http://{address}/topic'}}}}\n"
     );
     let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
-    node.control.apply(&secret, "t.yaml", false, &kim).await.unwrap();
+    node.control.objects().apply(&secret, "t.yaml", false, &kim).await.unwrap();
     let alerting = node.alerting(&format!(
         "[alerts.receivers]\n\
          a = {{ type = \"webhook\", url = \"http://{address}/hook?x=1\", token_file = \"{token}\" }}\n\

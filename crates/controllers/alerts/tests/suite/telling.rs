@@ -25,7 +25,7 @@ async fn report(node: &Node, replicas: u32, state: ReplicaState) {
         ReplicaStatus { state, reason, ..ReplicaStatus::new(key, "node-1", 1, Timestamp::now()) }
     };
     let put = (1..=replicas).map(status).collect();
-    node.control.report(Report { put, ..Report::default() }).await.unwrap();
+    node.control.replicas().report(Report { put, ..Report::default() }).await.unwrap();
 }
 
 fn lead(node: &Node, alerting: &Alerting) -> JoinHandle<()> {
@@ -38,7 +38,7 @@ async fn wait_for_notification(node: &Node, receiver: &str, state: NotificationS
     let mut changes = smr_control::Reflector::new(node.control.store(), [range]);
     loop {
         changes.changed().await;
-        let items = node.control.stored_alerts().unwrap().items;
+        let items = node.control.events().stored_alerts().unwrap().items;
         let is_told = |it: &smr_wire::Alert| {
             it.last_notifications.get(receiver).is_some_and(|it| it.state == state)
         };
@@ -62,7 +62,7 @@ async fn a_new_leader_does_not_refire_an_alert_and_still_resolves_it() {
     assert!(begun.contains("\"title\":\"30 alerts\""), "all at once: {begun}");
     assert!(begun.contains("exit code 137, six times in a row"));
     wait_for_notification(&node, "ops", NotificationState::FiringSent).await;
-    assert_eq!(node.control.alerts().await.unwrap().items.len(), 30);
+    assert_eq!(node.control.events().alerts().await.unwrap().items.len(), 30);
     first.abort();
 
     let second = lead(&node, &alerting);
@@ -70,7 +70,7 @@ async fn a_new_leader_does_not_refire_an_alert_and_still_resolves_it() {
     let ended = received.next().await;
     assert!(ended.contains("\"title\":\"30 alerts resolved\""), "{ended}");
     wait_for_notification(&node, "ops", NotificationState::ResolvedSent).await;
-    let list = node.control.alerts().await.unwrap();
+    let list = node.control.events().alerts().await.unwrap();
     assert!(list.items.is_empty() && received.is_empty());
     assert!(!format!("{list:?}").contains("hunter2"));
     second.abort();
@@ -122,7 +122,7 @@ async fn an_alert_resolves_as_soon_as_its_replica_is_removed() {
     let ended = received.next().await;
     assert!(ended.contains("\"title\":\"containers/shop/shop-web-1: removed\""), "{ended}");
     assert!(ended.contains("\"removed\":true") && !ended.contains("resolved"), "{ended}");
-    assert!(node.control.alerts().await.unwrap().items.is_empty());
+    assert!(node.control.events().alerts().await.unwrap().items.is_empty());
     second.abort();
 }
 
@@ -158,7 +158,7 @@ async fn a_receiver_is_stored_encrypted_once_it_has_passed_its_test_and_is_used_
         let error = alerting.add_receiver("ops", spec(kind, url), true).await.unwrap_err();
         assert!(error.message.contains(reason) && !error.message.contains("hunter2"), "{error}");
     }
-    assert!(node.control.receiver_specs().unwrap().is_empty());
+    assert!(smr_alerts::receiver_specs(&node.control).unwrap().is_empty());
     assert!(received.next().await.starts_with("POST /typo"));
 
     alerting
@@ -189,7 +189,7 @@ async fn a_heartbeat_is_called_without_a_message_and_is_a_problem_while_it_fails
 
     assert!(received.next().await.starts_with("GET /push?status=up "));
     wait_for_problems(&node, &alerting, &["receiver/alive"]).await;
-    let receivers = node.control.alerts().await.unwrap().receivers;
+    let receivers = node.control.events().alerts().await.unwrap().receivers;
     assert!(alerting.unnotified(&receivers).unwrap().starts_with("nobody is notified of problems"));
 
     works.store(true, Ordering::SeqCst);

@@ -116,7 +116,7 @@ impl Cluster {
     }
 
     pub(crate) async fn apply(&self, documents: &str) {
-        self.control.apply(documents, "test.yaml", false, &admin()).await.unwrap();
+        self.control.objects().apply(documents, "test.yaml", false, &admin()).await.unwrap();
     }
 
     /// Applies `containers/shop/web` with these routes.
@@ -160,7 +160,7 @@ impl Cluster {
 
     /// Returns the types of the events about certificates, oldest first.
     pub(crate) async fn events(&self) -> Vec<String> {
-        let events = self.control.events(&EventQuery::default()).await.unwrap().items;
+        let events = self.control.events().list(&EventQuery::default()).await.unwrap().items;
         events.into_iter().map(|it| it.kind).filter(|it| it.starts_with("certificate_")).collect()
     }
 

@@ -35,7 +35,7 @@ impl Manifests {
         }
         let directories: Vec<_> = sources.iter().flat_map(|it| it.directories.clone()).collect();
         let mut fitted = definitions.clone();
-        self.control.fit_to_data(&mut fitted, &directories, &|_| true, false).await?;
+        self.control.projects().fit_to_data(&mut fitted, &directories, &|_| true, false).await?;
         let changed = self.changes(&first.file, fitted, inventory, earlier).await?;
 
         let compose = ComposeInput {
@@ -50,8 +50,8 @@ impl Manifests {
         // so it must not be refused for a route that one of them has.
         let dry_run =
             ApplyRequest { dry_run: true, orphans: OrphanPolicy::Remove, ..request.clone() };
-        let left = self.control.apply_request(dry_run, &self.actor).await?.left;
-        let pending = self.control.pending_orphans()?;
+        let left = self.control.objects().apply_request(dry_run, &self.actor).await?.left;
+        let pending = self.control.projects().pending_orphans()?;
         let is_orphan = |key: &ObjectKey| {
             key.kind == Kind::Containers
                 && !inactive.contains(&key.name)
@@ -60,7 +60,7 @@ impl Manifests {
         };
         let orphans: Vec<_> = left.into_iter().filter(is_orphan).collect();
 
-        let new_images = self.control.images_of_new(&request.definitions);
+        let new_images = self.control.images().images_of_new(&request.definitions);
         crate::project_data::check_replacements(&self.control, new_images, &orphans).await?;
         if changed.is_empty() && orphans.is_empty() {
             return Ok(());

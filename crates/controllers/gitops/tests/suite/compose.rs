@@ -32,7 +32,7 @@ async fn a_project_is_applied_with_its_files() {
     assert_eq!(status.state, GitopsState::InSync, "{:?}", status.reason);
     let spec = async |kind: Kind, name: &str| {
         let key = ObjectKey::new(kind, "shop", name);
-        let objects = it.control.objects().await.unwrap().objects;
+        let objects = it.control.objects().snapshot().await.unwrap().objects;
         let found = objects.iter().find(|object| object.key() == key);
         found.map(|object| object.definition.spec.clone())
     };
@@ -41,7 +41,8 @@ async fn a_project_is_applied_with_its_files() {
     };
     assert_eq!(web.tag, "2");
     assert_eq!(web.endpoint, None, "the default is kept beside the definition");
-    let with_address: Vec<_> = it.control.service_addresses().unwrap().into_keys().collect();
+    let with_address: Vec<_> =
+        it.control.network().service_addresses().unwrap().into_keys().collect();
     assert_eq!(with_address, [("shop".to_owned(), "web".to_owned())]);
     let text = async |name: &str, key: &str| match spec(Kind::Resource, name).await {
         Some(Spec::Resource(data)) => data.data.get(key).cloned().unwrap_or_default(),
@@ -92,7 +93,7 @@ async fn executables_stay_executable_and_ignored_fields_are_reported() {
     .await;
     let status = it.refresh("app").await;
     assert_eq!(status.state, GitopsState::InSync, "{:?}", status.reason);
-    let objects = it.control.objects().await.unwrap().objects;
+    let objects = it.control.objects().snapshot().await.unwrap().objects;
     let web = objects.iter().find(|object| object.key().kind == Kind::Containers).unwrap();
     let web = serde_json::to_value(&web.definition).unwrap();
     let modes = |list: &str, field: &str| -> Vec<(String, Option<u64>)> {
@@ -219,7 +220,7 @@ configs:
     it.apply(&format!("{object}, ageKeyRef: {{group: g, name: age}}}}\n")).await;
     let status = it.refresh("app").await;
     assert_eq!(status.state, GitopsState::InSync, "{:?}", status.reason);
-    let objects = it.control.objects().await.unwrap().objects;
+    let objects = it.control.objects().snapshot().await.unwrap().objects;
     let all = objects.iter().map(|it| serde_json::to_string(&it.definition).unwrap());
     let all = all.collect::<String>();
     for text in
@@ -240,7 +241,8 @@ configs:
         "kind: secret\nmeta: {{group: g, name: s}}\nspec: {{data: {{a: '{}'}}}}\n",
         line.unwrap()
     );
-    let refused = it.control.apply(&direct, "s.yaml", false, &super::support::kim()).await;
+    let refused =
+        it.control.objects().apply(&direct, "s.yaml", false, &super::support::kim()).await;
     assert!(matches!(refused, Err(smr_control::Error::Invalid { .. })), "{refused:?}");
 }
 

@@ -75,8 +75,10 @@ async fn history(it: &Fixture, seed: u64) -> u32 {
     found.sort();
     assert_eq!(found, expected, "seed {seed}");
     it.remove(Kind::Gitops, "app").await;
-    it.wait("everything to be gone", || it.control.gitops_status("g", "app").unwrap().is_none())
-        .await;
+    it.wait("everything to be gone", || {
+        it.control.projects().gitops_status("g", "app").unwrap().is_none()
+    })
+    .await;
     assert!(it.values().await.is_empty(), "seed {seed}");
     u32::from(is_wrong)
 }
@@ -99,7 +101,7 @@ async fn an_applied_commit_is_not_reapplied_when_its_translation_changes() {
     let (old, _) = smr_control::read_definitions(&configuration("a", "old"), "a.yaml").unwrap();
     let request =
         smr_control::ApplyRequest { owner: Some(owner), ..smr_control::ApplyRequest::new(old) };
-    it.control.apply_request(request, &itself).await.unwrap();
+    it.control.objects().apply_request(request, &itself).await.unwrap();
 
     let status = it.refresh("app").await;
     assert_eq!(it.values().await, [("a".to_owned(), "old".to_owned())]);

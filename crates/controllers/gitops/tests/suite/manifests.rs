@@ -61,7 +61,7 @@ async fn objects_owned_by_another_source_are_left_alone() {
     it.wait_values(&[("a", "repository"), ("b", "first"), ("d", "1")]).await;
     write("f.yaml", &configuration("f", "1"));
     it.wait_values(&[("a", "repository"), ("b", "first"), ("d", "1"), ("f", "1")]).await;
-    let objects = it.control.objects().await.unwrap().objects;
+    let objects = it.control.objects().snapshot().await.unwrap().objects;
     let generations: Vec<u64> = objects.iter().map(|object| object.generation).collect();
     assert_eq!(generations, [1; 5], "something was applied again and again");
     keeping.abort();
@@ -97,6 +97,6 @@ async fn a_project_behind_a_link_keeps_its_volume_through_a_rename() {
         );
     }
     // The leader removes it once the release is ready.
-    assert_eq!(it.control.pending_orphans().unwrap(), [key("db")].into());
+    assert_eq!(it.control.projects().pending_orphans().unwrap(), [key("db")].into());
     keeping.abort();
 }

@@ -143,7 +143,7 @@ async fn only_packs_that_every_node_trusts_change_anything() {
         "id": 2, "name": "node-2", "addresses": [], "version": "0", "engine": "", "engineReady": true,
         "startedAt": Timestamp::UNIX_EPOCH, "packKeys": [theirs.public().to_pem()],
     });
-    it.control.put_node(&serde_json::from_value(node).unwrap()).await.unwrap();
+    it.control.nodes().put_node(&serde_json::from_value(node).unwrap()).await.unwrap();
     check(&registry, &it.refresh("app").await, "");
     let pack = push(&registry, "1.0.0", "two").await;
     assert!(sign(&pack, &ours).await);

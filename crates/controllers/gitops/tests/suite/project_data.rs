@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, fmt::Write as _, fs};
 
 use serde_json::json;
-use smr_control::ApplyRequest;
 use smr_integration::{GitRepository, Random};
 use smr_keyspace::{DIRECTORIES, LOCATIONS};
 use smr_model::{
@@ -55,8 +54,11 @@ impl<'f> Project<'f> {
             "kind: gitops\nmeta: {{group: g, name: {name}}}\nspec: {{repoURL: 'file://{url}', directoryPath: {directory}}}\n"
         ))
         .await;
-        it.control.request_gitops("g", name, GitopsAction::Sync, &kim()).await.unwrap();
-        it.wait("the sync", || it.control.gitops_requests("g", name).unwrap().is_empty()).await;
+        it.control.projects().request_gitops("g", name, GitopsAction::Sync, &kim()).await.unwrap();
+        it.wait("the sync", || {
+            it.control.projects().gitops_requests("g", name).unwrap().is_empty()
+        })
+        .await;
         let status = it.status(name);
         if status.state == GitopsState::InSync {
             Ok(())
@@ -92,11 +94,15 @@ impl<'f> Project<'f> {
             ..Default::default()
         };
         let done = control
-            .apply_request(ApplyRequest::decode(&body, "compose.yaml", &options).unwrap(), &kim())
+            .objects()
+            .apply_request(
+                smr_control::decode_apply(&body, "compose.yaml", &options).unwrap(),
+                &kim(),
+            )
             .await;
         let mut done = done.map_err(|error| error.to_string())?;
         done.left.retain(|it| it.kind == Kind::Containers);
-        control.delete_all(done.left, None, &kim()).await.unwrap();
+        control.objects().delete_all(done.left, None, &kim()).await.unwrap();
         Ok(done.warnings.into_iter().map(|it| it.message).collect())
     }
 
@@ -139,7 +145,7 @@ impl<'f> Project<'f> {
 
     async fn remove_services(&self) {
         let keys = NAMES.map(|name| ObjectKey::new(Kind::Containers, &self.name, name));
-        self.it.control.delete_all(keys.into(), None, &kim()).await.unwrap();
+        self.it.control.objects().delete_all(keys.into(), None, &kim()).await.unwrap();
     }
 }
 
@@ -249,7 +255,8 @@ async fn a_project_that_an_earlier_release_removed_finds_its_data_until_its_volu
         assert_eq!(project.start("web").await, data);
 
         let body = project.body(Way::Laptop, &renamed).unwrap();
-        let removed = it.control.remove_with_volumes(&body, "compose.yaml", &kim()).await.unwrap();
+        let removed =
+            it.control.projects().remove_with_volumes(&body, "compose.yaml", &kim()).await.unwrap();
         assert_eq!((removed.missing, project.spec(Kind::Volume, "db-data").await), (vec![], None));
         project.apply(Way::Laptop, &renamed).await.unwrap();
         assert_eq!(project.start("web").await[0].0.name, "web-data");
@@ -293,7 +300,11 @@ async fn replicas_that_a_patch_adds_share_the_volume() {
     let project = Project::new(&it, "shop");
     project.apply(Way::Laptop, DB).await.unwrap();
     let key = ObjectKey::new(Kind::Containers, "shop", "db");
-    it.control.patch(&key, &json!({"spec": {"replicas": 2}}), false, &kim()).await.unwrap();
+    it.control
+        .objects()
+        .patch(&key, &json!({"spec": {"replicas": 2}}), false, &kim())
+        .await
+        .unwrap();
     assert!(project.start("db").await[0].0.shared);
 }
 

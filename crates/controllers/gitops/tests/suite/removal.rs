@@ -20,10 +20,10 @@ async fn a_released_application_stays_and_has_no_owner() {
     };
     in_sync().await;
 
-    it.control.release_gitops("g", "app", &kim()).await.unwrap();
+    it.control.projects().release_gitops("g", "app", &kim()).await.unwrap();
     let is_over = || {
-        let status = it.control.gitops_status("g", "app").unwrap();
-        status.is_none() && !it.control.is_released("g", "app").unwrap()
+        let status = it.control.projects().gitops_status("g", "app").unwrap();
+        status.is_none() && !it.control.projects().is_released("g", "app").unwrap()
     };
     it.wait("the release", is_over).await;
     assert_eq!(it.values().await, [("a".to_owned(), "1".to_owned())]);

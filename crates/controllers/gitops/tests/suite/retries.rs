@@ -97,7 +97,7 @@ impl Registries for ImageRegistry {
 async fn a_commit_whose_image_gets_no_digest_is_reported_and_retried() {
     let Some(it) = Fixture::new().await else { return };
     let registry = Arc::new(ImageRegistry { is_up: AtomicBool::new(false) });
-    it.control.set_registries(registry.clone());
+    it.control.images().set_registries(registry.clone());
     let web = "kind: containers\nmeta: {group: g, name: web}\nspec: {image: web, tag: '1', pullPolicy: Always}\n";
     let repository = it.server.repository("app").unwrap();
     repository.commit("Add web", &[("web.yaml", web)]).unwrap();

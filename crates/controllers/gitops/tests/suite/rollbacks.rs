@@ -37,7 +37,8 @@ async fn only_a_new_commit_retries_a_release_that_was_rolled_back() {
     for value in ["1", "2"] {
         commit(2, value, "1");
         assert_eq!(it.refresh("app").await.state, GitopsState::InSync);
-        let restored = it.control.roll_back(&request, &kim()).await.unwrap().results[0].generation;
+        let restored =
+            it.control.releases().roll_back(&request, &kim()).await.unwrap().results[0].generation;
         // Other drift is still corrected.
         it.apply(&configuration("b", "edited")).await;
         it.wait_values(&[("a", value), ("b", "1")]).await;
@@ -69,7 +70,8 @@ async fn a_manifest_that_was_rolled_back_is_not_applied_again() {
     let key = ObjectKey::new(Kind::Containers, "g", "web");
     let generation = async || it.control.object(&key).await.unwrap().unwrap().generation;
     let request = RollbackRequest { objects: vec![key.clone()], ..RollbackRequest::default() };
-    let restored = it.control.roll_back(&request, &kim()).await.unwrap().results[0].generation;
+    let restored =
+        it.control.releases().roll_back(&request, &kim()).await.unwrap().results[0].generation;
     // Files are applied in the order of their names, so this one comes after `web.yaml`.
     write("z.yaml", &configuration("z", "1"));
     it.wait_values(&[("a", "1"), ("b", "2"), ("z", "1")]).await;

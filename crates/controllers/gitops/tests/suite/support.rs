@@ -73,17 +73,21 @@ impl Fixture {
     }
 
     pub(crate) async fn apply(&self, text: &str) {
-        self.control.apply(text, "test.yaml", false, &kim()).await.unwrap();
+        self.control.objects().apply(text, "test.yaml", false, &kim()).await.unwrap();
     }
 
     pub(crate) fn status(&self, name: &str) -> GitopsStatus {
-        self.control.gitops_status("g", name).unwrap().unwrap_or_default()
+        self.control.projects().gitops_status("g", name).unwrap().unwrap_or_default()
     }
 
     /// Requests a refresh and waits for it to finish.
     pub(crate) async fn refresh(&self, name: &str) -> GitopsStatus {
-        self.control.request_gitops("g", name, GitopsAction::Refresh, &kim()).await.unwrap();
-        let pending = || !self.control.gitops_requests("g", name).unwrap().is_empty();
+        self.control
+            .projects()
+            .request_gitops("g", name, GitopsAction::Refresh, &kim())
+            .await
+            .unwrap();
+        let pending = || !self.control.projects().gitops_requests("g", name).unwrap().is_empty();
         self.wait("the repository to be looked at", || !pending()).await;
         self.status(name)
     }
@@ -103,7 +107,7 @@ impl Fixture {
 
     /// Returns the values of all configurations by name.
     pub(crate) async fn values(&self) -> Vec<(String, String)> {
-        let objects = self.control.objects().await.unwrap().objects;
+        let objects = self.control.objects().snapshot().await.unwrap().objects;
         let value =
             |object: &std::sync::Arc<smr_control::DecryptedObject>| match &object.definition.spec {
                 smr_model::Spec::Configuration(spec) => {
@@ -135,6 +139,6 @@ impl Fixture {
 
     pub(crate) async fn remove(&self, kind: Kind, name: &str) {
         let key = ObjectKey::new(kind, "g", name);
-        let _ = self.control.delete(&key, None, &kim()).await;
+        let _ = self.control.objects().delete(&key, None, &kim()).await;
     }
 }

@@ -265,7 +265,7 @@ async fn definition_errors_are_reported() {
         sync gitops/g/other` to take ownership of it";
     case.check(&it.refresh("other").await, GitopsState::DefinitionsInvalid, by_hand);
     let sync = smr_wire::GitopsAction::Sync;
-    it.control.request_gitops("g", "other", sync, &super::support::kim()).await.unwrap();
+    it.control.projects().request_gitops("g", "other", sync, &super::support::kim()).await.unwrap();
     it.wait("it to be taken over", || it.status("other").state == GitopsState::InSync).await;
     assert_eq!(it.values().await[1].1, "1");
     other.commit("Nothing", &[("b.yaml", ""), ("x.yaml", "")]).unwrap();
@@ -298,7 +298,7 @@ async fn encrypted_secrets_are_decrypted() {
         assert_eq!(status.state, state, "{}", message(&it, &status));
         assert!(!message(&it, &status).contains("AGE-SECRET"));
     }
-    let objects = it.control.objects().await.unwrap().objects;
+    let objects = it.control.objects().snapshot().await.unwrap().objects;
     let secret = objects.iter().find_map(|object| match &object.definition.spec {
         smr_model::Spec::Secret(spec) => Some(spec.data["password"].clone()),
         _ => None,

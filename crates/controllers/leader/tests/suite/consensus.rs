@@ -173,7 +173,7 @@ async fn a_partitioned_leader_writes_nothing_and_its_replicas_run_elsewhere() {
     };
     until(&one.control, "it is back and knows", is_ready).await;
     assert_eq!(nodes(&one), nodes(&two));
-    let events = two.control.events(&smr_wire::EventQuery::default()).await.unwrap().items;
+    let events = two.control.events().list(&smr_wire::EventQuery::default()).await.unwrap().items;
     let moves: Vec<String> =
         events.into_iter().filter(|it| it.kind == "assigned").map(|it| it.node).collect();
     assert!(moves.len() == 1 && moves[0] != "node-1", "{moves:?}");
@@ -221,7 +221,7 @@ async fn a_leader_missing_a_link_transfers_leadership_to_a_node_that_reaches_all
     let arrived = || one.control.store().get("/custom/written").unwrap().is_some();
     until(&one.control, "the write arrives", arrived).await;
     assert_eq!(assignments(&one.control, "web"), before, "nobody is down, nothing is moved");
-    let events = two.control.events(&smr_wire::EventQuery::default()).await.unwrap().items;
+    let events = two.control.events().list(&smr_wire::EventQuery::default()).await.unwrap().items;
     assert!(events.iter().any(|it| it.kind == "leader_replaced"), "{events:?}");
     assert!(!events.iter().any(|it| it.kind == "node_down"), "{events:?}");
     stop([one, two, three]).await;

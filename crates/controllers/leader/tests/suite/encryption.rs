@@ -77,6 +77,6 @@ async fn the_errors_of_older_runs_are_removed_once() {
     until(&control, "they are removed", || control.has_row(&RUNS_MASKED).unwrap()).await;
     assert_eq!(readable(), 0);
     put(&control, row, &run).await;
-    control.remove_unmasked_messages().await.unwrap();
+    smr_leader::remove_unmasked_messages(&control).await.unwrap();
     assert!(readable() > 0, "a message of this version was removed");
 }

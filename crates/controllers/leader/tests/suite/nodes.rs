@@ -159,7 +159,7 @@ async fn a_stopped_container_that_was_left_behind_does_not_delay_a_drain() {
     crate::support::put(&it.control, STATUSES.path((&replica, 2)), &status).await;
     it.set(2, &NodeSettings { availability: Availability::Drain, ..NodeSettings::default() }).await;
     until_told(&it, 1).await;
-    assert_eq!(it.control.node_view("2").unwrap().replicas, 0);
+    assert_eq!(it.control.nodes().node_view("2").unwrap().replicas, 0);
 }
 
 /// Waits until the drain event has been emitted `times` times.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use smr_control::{Actor, ApplyRequest, Control, Options};
+use smr_control::{Actor, Control, Options};
 use smr_keyspace::{ASSIGNMENTS, CLUSTER_SETTINGS, HISTORY, RESTARTS};
 use smr_model::{Availability, NodeSettings, ReplicaKey, ReplicaState};
 use smr_pki::{DataKey, Role};
@@ -32,8 +32,9 @@ async fn an_apply_at_another_node_moves_replicas_only_if_it_asks_for_that() {
     let apply = async |tag: &str, here: bool| {
         let site = smr_wire::ApplyQuery { here, ..smr_wire::ApplyQuery::default() };
         second
+            .objects()
             .apply_request(
-                ApplyRequest::decode(&containers("solo", tag, 2, ""), "t", &site).unwrap(),
+                smr_control::decode_apply(&containers("solo", tag, 2, ""), "t", &site).unwrap(),
                 &kim,
             )
             .await

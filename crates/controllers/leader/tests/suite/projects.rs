@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use smr_control::{Actor, ApplyRequest, Control};
+use smr_control::{Actor, Control};
 use smr_keyspace::{ASSIGNMENTS, OBJECTS, RELEASES, STATUSES};
 use smr_model::{Assignment, Release, ReleaseState, ReplicaKey, ReplicaState, Spec};
 use smr_pki::Role;
@@ -51,8 +51,8 @@ async fn apply(control: &Control, text: &str) -> ApplyResponse {
         remove_orphans: true,
         ..ApplyQuery::default()
     };
-    let request = ApplyRequest::decode(text, "compose.yaml", &query).unwrap();
-    control.apply_request(request, &kim()).await.unwrap()
+    let request = smr_control::decode_apply(text, "compose.yaml", &query).unwrap();
+    control.objects().apply_request(request, &kim()).await.unwrap()
 }
 
 /// A cluster whose agents record each start and stop, as `+web:1` and `-web`.
@@ -111,7 +111,7 @@ impl Project {
     async fn verdict(&self, name: &str, generation: u64) -> ReleaseState {
         let services = vec![AwaitedService { key: key(name), generation, is_required: true }];
         let request = VerdictRequest { services, ..VerdictRequest::default() };
-        self.it.control.verdicts(&request).await.unwrap().items[0].status.state
+        self.it.control.releases().verdicts(&request).await.unwrap().items[0].status.state
     }
 }
 
@@ -144,7 +144,8 @@ async fn run_agents(control: Control, diary: Arc<Mutex<Vec<String>>>) {
             if running.insert(replica.clone(), wanted.clone()) == Some(wanted) {
                 continue;
             }
-            let object = at_assignment.object_at(&replica.object(), assignment.generation).await;
+            let object =
+                at_assignment.objects().object_at(&replica.object(), assignment.generation).await;
             let definition = object.unwrap().unwrap().into_runnable().definition;
             let Spec::Containers(spec, _) = &definition.spec else { unreachable!() };
 
@@ -192,12 +193,12 @@ async fn a_step_that_a_rollback_skips_releases_nobody() {
     project.ship(&shop("bad"), ReleaseState::Failed).await;
 
     let request = RollbackRequest { objects: vec![key("web")], ..RollbackRequest::default() };
-    project.it.control.roll_back(&request, &kim()).await.unwrap();
+    project.it.control.releases().roll_back(&request, &kim()).await.unwrap();
     project.wait_for_entry("+web-pre-1:1", 2).await;
     project.wait_for(ReleaseState::RolledBack).await;
 
     let request = RollbackRequest { objects: vec![key("worker")], ..RollbackRequest::default() };
-    project.it.control.roll_back(&request, &kim()).await.unwrap();
+    project.it.control.releases().roll_back(&request, &kim()).await.unwrap();
     project.it.until("the gates to go", || project.release().gates.is_empty()).await;
     assert!(!project.diary().contains(&"+worker:bad".to_owned()), "{:?}", project.diary());
 }
@@ -248,7 +249,7 @@ async fn a_second_apply_waits_for_a_running_step_until_a_restart_cancels_that() 
         "a new service with the step's image waits too"
     );
 
-    project.it.control.restart("g", "web-pre-1", &kim()).await.unwrap();
+    project.it.control.replicas().restart("g", "web-pre-1", &kim()).await.unwrap();
     project.wait_for(ReleaseState::Ready).await;
 }
 
@@ -311,7 +312,7 @@ fn site_with_database(tag: &str, database: &str) -> String {
 
 async fn refused_rollback(project: &Project) -> String {
     let request = RollbackRequest { projects: vec!["g".to_owned()], ..RollbackRequest::default() };
-    project.it.control.roll_back(&request, &kim()).await.unwrap_err().to_string()
+    project.it.control.releases().roll_back(&request, &kim()).await.unwrap_err().to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -347,8 +348,8 @@ async fn an_orphan_makes_way_for_a_successor_that_was_applied_before_its_removal
 
     let renamed = service("pg", "1", VOLUME) + &service("web", "crash", "");
     let query = ApplyQuery { project: true, projects: "g".to_owned(), ..ApplyQuery::default() };
-    let request = ApplyRequest::decode(&renamed, "compose.yaml", &query).unwrap();
-    project.it.control.apply_request(request, &kim()).await.unwrap();
+    let request = smr_control::decode_apply(&renamed, "compose.yaml", &query).unwrap();
+    project.it.control.objects().apply_request(request, &kim()).await.unwrap();
     project.wait_for(ReleaseState::Failed).await;
 
     apply(&project.it.control, &renamed.replace("crash", "crash2")).await;
@@ -388,7 +389,7 @@ async fn removing_the_file_of_a_failed_release_removes_its_orphans_too() {
     project.ship(&with_step("web", "1", ""), ReleaseState::Ready).await;
     project.ship(&renamed, ReleaseState::Failed).await;
 
-    project.it.control.remove(&renamed, "compose.yaml", &kim()).await.unwrap();
+    project.it.control.objects().remove(&renamed, "compose.yaml", &kim()).await.unwrap();
     assert!(!project.exists("web") && !project.exists("site"));
 }
 
@@ -404,7 +405,7 @@ async fn a_release_or_replica_that_a_wait_names_twice_is_answered_once() {
         replicas: vec![ReplicaKey::new("g", "web", 1); 2],
         ..VerdictRequest::default()
     };
-    let answer = project.it.control.verdicts(&request).await.unwrap();
+    let answer = project.it.control.releases().verdicts(&request).await.unwrap();
     assert!(!release.orphans.is_empty());
     assert_eq!((answer.orphans, answer.items.len()), (release.orphans, 1));
 }

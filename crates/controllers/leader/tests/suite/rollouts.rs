@@ -118,7 +118,11 @@ async fn a_canary_is_promoted() {
     .await;
     assert_eq!(it.generations("web"), [2, 1, 1]);
     let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
-    it.control.change_rollout("g", "web", RolloutAction::Promote, None, &kim).await.unwrap();
+    it.control
+        .releases()
+        .change_rollout("g", "web", RolloutAction::Promote, None, &kim)
+        .await
+        .unwrap();
     it.until("all have changed", || {
         it.rollout("web").is_some_and(|it| it.state == RolloutState::Completed)
     })

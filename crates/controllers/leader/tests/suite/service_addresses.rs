@@ -6,7 +6,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use smr_control::{Actor, ApplyRequest, Control};
+use smr_control::{Actor, Control};
 use smr_keyspace::SERVICE_ADDRESSES;
 use smr_mesh::NetworkConfig;
 use smr_model::ServiceAddresses;
@@ -45,7 +45,7 @@ async fn an_object_that_asks_has_one_address_until_it_is_removed() {
     assert_eq!(addresses(&it.control, "plain"), None);
 
     let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
-    it.control.delete(&key("web"), None, &kim).await.unwrap();
+    it.control.objects().delete(&key("web"), None, &kim).await.unwrap();
     assert_eq!(addresses(&it.control, "web"), None, "it goes with the object");
     it.apply(&containers("other", "1", 1, VIP)).await;
     it.until("the other has one", || on_bridge(&it.control, "other").is_some()).await;
@@ -98,7 +98,8 @@ async fn new_services_of_compose_files_get_an_address_and_existing_ones_a_hint()
         let text = containers(name, "2", replicas, more);
         let answer = it
             .control
-            .apply_request(ApplyRequest::decode(&text, "t.yaml", &options).unwrap(), &kim)
+            .objects()
+            .apply_request(smr_control::decode_apply(&text, "t.yaml", &options).unwrap(), &kim)
             .await
             .unwrap();
         assert_eq!(addresses(&it.control, name).is_some(), has_address, "{name}");

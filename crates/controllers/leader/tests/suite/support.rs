@@ -286,7 +286,8 @@ impl Fixture {
 
     /// Returns the messages of all events of this kind.
     pub(crate) async fn events(&self, kind: &str) -> Vec<String> {
-        let events = self.control.events(&smr_wire::EventQuery::default()).await.unwrap().items;
+        let events =
+            self.control.events().list(&smr_wire::EventQuery::default()).await.unwrap().items;
         events.into_iter().filter(|it| it.kind == kind).map(|it| it.message).collect()
     }
 }
@@ -297,7 +298,7 @@ pub(crate) fn key(name: &str) -> ObjectKey {
 
 pub(crate) async fn apply(control: &Control, yaml: &str) {
     let kim = Actor { name: "kim".to_owned(), role: Role::Admin };
-    control.apply(yaml, "t.yaml", false, &kim).await.unwrap();
+    control.objects().apply(yaml, "t.yaml", false, &kim).await.unwrap();
 }
 
 pub(crate) fn assignments(control: &Control, name: &str) -> BTreeMap<u32, Assignment> {

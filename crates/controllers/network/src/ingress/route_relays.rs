@@ -36,9 +36,9 @@ impl RouteRelays {
     /// Reads the local copy, and returns whether anything has changed.
     pub(super) fn update(&mut self, control: &Control) -> bool {
         let Ok(state) = control.network().state() else { return false };
-        let mut new = Self { is_relay: !control.is_manager_or_edge(), ..Self::default() };
+        let mut new = Self { is_relay: !control.nodes().is_manager_or_edge(), ..Self::default() };
         for (subnet, lease) in state.leases.iter().filter(|(_, it)| it.network().is_none()) {
-            let Some(member) = lease.node().and_then(|id| control.member(id).ok()?) else {
+            let Some(member) = lease.node().and_then(|id| control.nodes().member(id).ok()?) else {
                 continue;
             };
             let address = subnet.v4.network().into();

@@ -30,7 +30,9 @@ impl LogNodes for NodeHistory {
     }
 
     fn writers(&self, query: &LinesQuery) -> Result<Option<BTreeMap<u64, String>>, ApiError> {
-        let Some(ids) = self.others.control.logging_nodes(query)? else { return Ok(None) };
+        let Some(ids) = self.others.control.replicas().logging_nodes(query)? else {
+            return Ok(None);
+        };
 
         let mut nodes = self.members()?;
         nodes.retain(|id, _| ids.contains(id));
@@ -40,7 +42,7 @@ impl LogNodes for NodeHistory {
 
 impl NodeHistory {
     pub(super) fn merge_lines(&self, query: LinesQuery) -> Result<Lines, ApiError> {
-        let replicas = self.others.control.logged_replicas(&query)?;
+        let replicas = self.others.control.replicas().logged_replicas(&query)?;
         if replicas.len() > MAX_REPLICAS {
             let message = format!("at most {MAX_REPLICAS} logs can be merged");
             return Err(

@@ -145,7 +145,7 @@ impl Runner {
 
     async fn pull(&self, image: &str) -> Result {
         let mut request = Request::builder().method(Method::POST);
-        if let Some(auth) = self.control.registry_auth(image).await {
+        if let Some(auth) = self.control.images().registry_auth(image).await {
             let login = json!({"username": auth.username, "password": auth.password});
             request = request.header("X-Registry-Auth", URL_SAFE.encode(login.to_string()));
         }
@@ -263,6 +263,7 @@ impl Runner {
         let taking_over =
             Some(TakingOver { record: Arc::new(self.record.clone()), revision: self.revision });
         self.control
+            .objects()
             .apply_request(ApplyRequest { taking_over, ..release.apply.clone() }, &self.actor)
             .await?;
         Ok(())
@@ -284,7 +285,7 @@ impl Runner {
 
         loop {
             self.place_volumes().await;
-            let Ok(verdicts) = self.control.verdicts(&request).await else {
+            let Ok(verdicts) = self.control.releases().verdicts(&request).await else {
                 // Without a quorum, the replicas could not be removed either.
                 sleep(POLL_INTERVAL).await;
                 continue;
@@ -316,9 +317,9 @@ impl Runner {
             }
 
             if started.elapsed() > timeout && !unready.is_empty() {
-                let states = unready
-                    .iter()
-                    .flat_map(|it| self.control.remaining_replicas(&it.key).unwrap_or_default());
+                let states = unready.iter().flat_map(|it| {
+                    self.control.releases().remaining_replicas(&it.key).unwrap_or_default()
+                });
                 let states = states.collect::<Vec<_>>().join("; ");
                 return Err(Failure::Final(format!(
                     "not ready after {} s: {states}",
@@ -331,7 +332,7 @@ impl Runner {
     /// Chooses among several volumes of one name. A task that once ran elsewhere has left an outdated one there.
     async fn place_volumes(&self) {
         let (Ok(recorded), Ok(lists)) =
-            (self.control.replica_volumes(), self.control.node_volumes())
+            (self.control.data().replica_volumes(), self.control.data().node_volumes())
         else {
             return;
         };
@@ -349,7 +350,7 @@ impl Runner {
                     may_be_empty: false,
                 };
                 // It is refused until a replica waits for that volume.
-                let _ = self.control.place_volume(&place, &self.actor).await;
+                let _ = self.control.data().place_volume(&place, &self.actor).await;
             }
         }
     }
@@ -367,14 +368,18 @@ impl Runner {
 
     async fn remove_objects(&self) -> Result {
         let services: Vec<ObjectKey> = self.services().into_iter().cloned().collect();
-        let revision = self.control.delete_all(services.clone(), None, &self.actor).await?.revision;
+        let revision =
+            self.control.objects().delete_all(services.clone(), None, &self.actor).await?.revision;
 
         // Another project may have begun to use a network or a secret. That is no reason to stay down.
-        for key in &self.control.without_read_objects(&self.record.objects)? {
+        for key in
+            &super::read_objects::without_read_objects(&self.control, &self.record.objects).await?
+        {
             if matches!(key.kind, Kind::Containers | Kind::Volume) {
                 continue;
             }
-            if let Err(error) = self.control.delete_all(vec![key.clone()], None, &self.actor).await
+            if let Err(error) =
+                self.control.objects().delete_all(vec![key.clone()], None, &self.actor).await
             {
                 match Failure::from(error) {
                     failure @ Failure::NoAnswer(_) => return Err(failure),
@@ -387,7 +392,7 @@ impl Runner {
         let removals =
             services.into_iter().map(|key| smr_wire::AwaitedRemoval { key, revision }).collect();
         let request = VerdictRequest { removals, ..VerdictRequest::default() };
-        while !self.control.verdicts(&request).await?.leftovers.is_empty()
+        while !self.control.releases().verdicts(&request).await?.leftovers.is_empty()
             || self.has_replica_container().await?
         {
             sleep(POLL_INTERVAL).await;

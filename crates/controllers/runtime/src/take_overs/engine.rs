@@ -79,7 +79,7 @@ impl<'a> Engine<'a> {
         body: Option<&Value>,
     ) -> Result<Option<Value>> {
         let answer =
-            self.control.ask_engine(self.node, request, (target, body), self.timeout).await;
+            self.control.nodes().ask_engine(self.node, request, (target, body), self.timeout).await;
         let EngineAnswer { status, body } = answer.map_err(Failure::NoAnswer)?;
 
         match status {
@@ -138,8 +138,12 @@ impl<'a> Engine<'a> {
     pub(super) async fn file_permissions(self, id: &str, path: &str) -> Result<((u32, u32), u32)> {
         let target = format!("containers/{}/archive?path={}", encoded(id), encoded(path));
         let request = Request::builder().method(Method::GET);
-        let answer =
-            self.control.exchange_with_engine(self.node, request, (&target, None), self.timeout);
+        let answer = self.control.nodes().exchange_with_engine(
+            self.node,
+            request,
+            (&target, None),
+            self.timeout,
+        );
         let (status, bytes) = answer.await.map_err(Failure::NoAnswer)?;
 
         let read = || {

@@ -30,7 +30,7 @@ impl LocalUndos {
     pub fn load(control: &Control, data_dir: &Path) -> Result<Self, String> {
         let objects = Saved::<Vec<ObjectKey>>::load(data_dir.join(FILE))?;
 
-        control.withhold(objects.entries().values().flatten().cloned());
+        control.objects().withhold(objects.entries().values().flatten().cloned());
         Ok(Self { control: control.clone(), objects: Arc::new(Mutex::new(objects)) })
     }
 
@@ -62,7 +62,7 @@ impl LocalUndos {
         let mut objects = self.objects();
         objects.set(name, withheld)?;
 
-        self.control.withhold(objects.entries().values().flatten().cloned());
+        self.control.objects().withhold(objects.entries().values().flatten().cloned());
         Ok(())
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn find_project<'n>(
             "give its directory or its files",
         ));
     };
-    if control.has_services(&project_group(project))? {
+    if control.nodes().has_services(&project_group(project))? {
         let hint = format!(
             "apply it without `--take-over`, or run `smrctl remove {project} --wait` first, which keeps its volumes"
         );
@@ -63,7 +63,7 @@ pub(super) fn find_project<'n>(
 
     let name = &node.node;
     if is_client_on_this_node && node.node_id != control.node_id() {
-        let hint = if control.member(node.node_id)?.is_some_and(|it| it.restricted) {
+        let hint = if control.nodes().member(node.node_id)?.is_some_and(|it| it.restricted) {
             "run this command on a computer that is no node, because a restricted worker accepts no applies"
         } else {
             "run this command there, or on a computer that is no node"
@@ -73,7 +73,7 @@ pub(super) fn find_project<'n>(
             hint,
         ));
     }
-    if control.node_view(name)?.availability != Availability::Active {
+    if control.nodes().node_view(name)?.availability != Availability::Active {
         let hint = format!("run `smrctl node uncordon {name}` first");
         return Err(refuse(
             format!("`{project}` runs on `{name}`, which accepts no replicas"),
@@ -168,7 +168,7 @@ pub(super) async fn from_compose(
         apply.compose.builds.iter().map(|build| smr_model::full_image_name(&build.image)).collect();
     plan.record.new_images.retain(|image| {
         !built.contains(&smr_model::full_image_name(image))
-            && !matches!(control.pushed_image(image), Ok(Some(_)))
+            && !matches!(control.images().pushed_image(image), Ok(Some(_)))
     });
     Ok(plan)
 }
@@ -308,7 +308,8 @@ pub(super) async fn back_to_swarm(
     control: &Control,
     name: &str,
 ) -> Result<(TakeOver, Vec<String>), ApiError> {
-    let stored = control.take_over(name)?.filter(|(record, _)| !record.services.is_empty());
+    let stored =
+        control.projects().take_over(name)?.filter(|(record, _)| !record.services.is_empty());
     let Some((record, _)) = stored.filter(|(record, _)| record.phase == TakeOverPhase::Done) else {
         return Err(ApiError::new(
             Code::NotFound,
@@ -333,9 +334,12 @@ pub(super) async fn back_to_swarm(
         }
     }
 
-    let names = control.node_names()?;
-    for (replica, known) in
-        control.replica_volumes()?.iter().filter(|it| record.objects.contains(&it.0.object()))
+    let names = control.nodes().node_names()?;
+    for (replica, known) in control
+        .data()
+        .replica_volumes()?
+        .iter()
+        .filter(|it| record.objects.contains(&it.0.object()))
     {
         for volume in &known.volumes {
             let before = record.volume_nodes.get(&volume.source);

@@ -195,7 +195,7 @@ impl Runner {
 
     /// Tells the node of the old containers that the way back has ended. Until then, it may withhold the objects.
     async fn report_end(&self) {
-        let is_removed = || matches!(self.control.member(self.record.node), Ok(None));
+        let is_removed = || matches!(self.control.nodes().member(self.record.node), Ok(None));
 
         while !self.is_local() && !is_removed() && self.send_lease(self.record.phase).await.is_err()
         {
@@ -261,7 +261,7 @@ impl Runner {
     /// Stores the record once there is a quorum. Returns `None` if it may not replace the stored one.
     async fn store(&self, may_replace: &(dyn Fn(&TakeOver) -> bool + Sync)) -> Option<u64> {
         loop {
-            match self.control.store_take_over(&self.record, may_replace).await {
+            match self.control.projects().store_take_over(&self.record, may_replace).await {
                 Ok(revision) => return Some(revision),
                 Err(smr_control::Error::VolumeRefused { .. }) => return None,
                 Err(error) => tracing::debug!(%error, "cannot store the phase of a take-over yet"),

@@ -141,7 +141,8 @@ impl Feeds {
         frames: mpsc::Sender<Bytes>,
     ) -> Result<(), Error> {
         let keyspace = Keyspace(self.control.at_revision(self.revision));
-        if !keyspace.0.member(worker).map_err(unavailable)?.is_some_and(|it| it.restricted) {
+        if !keyspace.0.nodes().member(worker).map_err(unavailable)?.is_some_and(|it| it.restricted)
+        {
             return Err(Error::Refused(format!("node {worker} is not a restricted worker")));
         }
         let view = View::new(worker, &self.catalog, &keyspace)?;

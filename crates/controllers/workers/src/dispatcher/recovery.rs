@@ -47,8 +47,8 @@ impl Dispatcher {
         let leader = self.peers.id();
         let restricted = self.peers.is_worker(node);
         let announce = || {
-            let address = self.control.member(leader).ok()??.peer;
-            Some(Announcement { address, recovery: self.control.last_recovery().ok()? })
+            let address = self.control.nodes().member(leader).ok()??.peer;
+            Some(Announcement { address, recovery: self.control.nodes().last_recovery().ok()? })
         };
         let term = self.control.store().status().term;
         Ping {
@@ -116,6 +116,7 @@ impl Dispatcher {
             let has_resumed = !self.recovery.borrow().holds_feeds;
             for step in DataReport::steps(has_resumed) {
                 self.control
+                    .data()
                     .store_decision("a worker's report", |plan| step(report, plan, worker, replica))
                     .await?;
             }
@@ -139,7 +140,7 @@ impl Dispatcher {
         of_mirror: Option<String>,
     ) -> Result<(), ServiceError> {
         let failed = |error: Error| ServiceError(error.to_string());
-        let own = self.control.last_recovery().map_err(failed)?;
+        let own = self.control.nodes().last_recovery().map_err(failed)?;
         if self.recovery.borrow().holds_feeds || of_mirror.is_some_and(|it| it != own) {
             return Err(ServiceError("the cluster is being recovered".to_owned()));
         }

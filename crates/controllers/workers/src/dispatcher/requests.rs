@@ -36,7 +36,7 @@ impl Dispatcher {
         if matches!(request, Request::DataKeys) {
             self.control.strict_barrier().await?;
         }
-        let Some(member) = self.control.member(caller.id)? else {
+        let Some(member) = self.control.nodes().member(caller.id)? else {
             return Ok(Reply::Failed(format!("node {} is not a member", caller.id)));
         };
         Ok(match request {
@@ -75,7 +75,7 @@ impl Dispatcher {
         let raft = self.control.store().status();
         let has_others = raft.voters.len() + raft.learners.len() > 1;
         Ok(Status {
-            recovery: Some(self.control.last_recovery()?),
+            recovery: Some(self.control.nodes().last_recovery()?),
             leader: raft.leader,
             voters: raft.voters,
             is_trusted: !member.restricted,
@@ -120,7 +120,7 @@ impl Dispatcher {
             )));
         }
         let node = Options { node_id: member.id, node_name: member.name.clone() };
-        match self.control.acting_as(node).claim_volumes(replica, claims).await {
+        match self.control.acting_as(node).data().claim_volumes(replica, claims).await {
             Ok(_) => Ok(self.done(member, self.control.revision(), true)),
             Err(ClaimError::Elsewhere { volume, on }) => Ok(Reply::Elsewhere(volume, on)),
             Err(ClaimError::Reassigned) => Ok(Reply::Reassigned),
@@ -142,7 +142,7 @@ impl Dispatcher {
         let Some(generation) = assigned.map(|it| it.generation) else {
             return Ok(Reply::Reassigned);
         };
-        let object = self.control.generation(&replica.object(), generation)?;
+        let object = self.control.objects().generation(&replica.object(), generation)?;
         let is_own = object.is_some_and(|it| it.unpinned_tags().iter().any(|it| it == tag));
         let is_arch = ["amd64", "arm64"].contains(&image.arch.as_str());
         let Some(engine) = self.engine.get().filter(|_| is_own && is_arch) else {
@@ -150,7 +150,7 @@ impl Dispatcher {
         };
         let mut is_confirmed = false;
         if !image.digest.is_empty() {
-            let auth = self.control.registry_auth(tag).await;
+            let auth = self.control.images().registry_auth(tag).await;
             let current =
                 tokio::time::timeout(REGISTRY_TIMEOUT, engine.registry_digest(tag, auth.as_ref()))
                     .await;
@@ -169,7 +169,7 @@ impl Dispatcher {
                 images.add_first(&image);
             }
         };
-        self.control.record_image(&replica.object(), generation, tag, add).await?;
+        self.control.images().record_image(&replica.object(), generation, tag, add).await?;
         Ok(self.done(member, self.control.revision(), true))
     }
 

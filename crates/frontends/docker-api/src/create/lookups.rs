@@ -151,12 +151,19 @@ impl Call {
     /// Returns the name of a new container's node, unless that is `expected`.
     fn other_node(&self, id: &str, expected: u64) -> Result<Option<String>, Failure> {
         let node = self.node_of(&container_key(id))?.filter(|node| *node != expected);
-        Ok(self.control().members()?.into_iter().find(|it| Some(it.id) == node).map(|it| it.name))
+        Ok(self
+            .control()
+            .nodes()
+            .members()?
+            .into_iter()
+            .find(|it| Some(it.id) == node)
+            .map(|it| it.name))
     }
 
     /// Returns the node of an object's first replica.
     fn node_of(&self, object: &ObjectKey) -> Result<Option<u64>, Failure> {
-        let (_, views) = self.control().replica_views(Some(&object.group), Some(&object.name))?;
+        let (_, views) =
+            self.control().replicas().replica_views(Some(&object.group), Some(&object.name))?;
         Ok(views.into_iter().find_map(|view| view.assignment?.node))
     }
 }

@@ -71,7 +71,8 @@ impl DockerApi {
                     "the container was removed while it was being created",
                 ));
             }
-            let (_, views) = self.control.replica_views(Some(&key.group), Some(&key.name))?;
+            let (_, views) =
+                self.control.replicas().replica_views(Some(&key.group), Some(&key.name))?;
             let Some(view) = views.first() else { continue };
             if let Some(outcome) = outcome(view, has_peers) {
                 return outcome;

@@ -61,7 +61,7 @@ impl EngineEvents {
 
     /// Sends each event once, until the node is removed from the cluster.
     pub(super) async fn follow(mut self, events: mpsc::Sender<(u64, Event)>) {
-        while !self.call.control().is_removed(self.node) {
+        while !self.call.control().nodes().is_removed(self.node) {
             let mut lines = self.lines.take();
             if lines.is_none() {
                 lines = self.open(Query::default().with("since", format_time(self.next))).await;

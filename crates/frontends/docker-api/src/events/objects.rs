@@ -168,7 +168,7 @@ impl Record {
                         }
                     }
                     Change::Everything => {
-                        for object in control.objects().await.map(|it| it.objects).unwrap_or_default() {
+                        for object in control.objects().snapshot().await.map(|it| it.objects).unwrap_or_default() {
                             self.remember(object.key(), Subject::new(&object));
                         }
                     }
@@ -254,7 +254,7 @@ async fn removal(control: Control, replica: ReplicaKey) {
     let mut changes = control.reflector([statuses.range()]);
     loop {
         changes.changed().await;
-        let health = control.node_health().unwrap_or_default();
+        let health = control.nodes().node_health().unwrap_or_default();
         let is_up = |(_, node)| health.get(&node).is_none_or(|it| it.state != Health::Down);
         let found = control.scan(statuses.query().keys_only()).map(|it| it.kvs).unwrap_or_default();
         if !STATUSES.keys(&found).into_iter().any(is_up) {

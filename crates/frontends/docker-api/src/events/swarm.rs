@@ -67,14 +67,14 @@ pub(super) async fn event_for(control: &Control, change: &smr_state::Event) -> O
         let is_down = |it: Option<&NodeHealth>| it.is_some_and(|it| it.state == Health::Down);
         let details =
             health.compare("state", |it| if is_down(it) { "down" } else { "ready" }.into());
-        let member = control.member(id).ok()?.filter(|_| !details.is_empty())?;
+        let member = control.nodes().member(id).ok()?.filter(|_| !details.is_empty())?;
         Some(node_event("update", &member, details))
     } else if let Some(id) = row.key(&NODE_SETTINGS) {
         let settings = Versions::read(change, |kv| NODE_SETTINGS.decode(kv).ok())?;
         let details = settings.compare("availability", |it| {
             it.map(|it| it.availability).unwrap_or_default().as_str().to_owned()
         });
-        Some(node_event("update", &control.member(id).ok()??, details))
+        Some(node_event("update", &control.nodes().member(id).ok()??, details))
     } else {
         row.key(&MEMBERS)?;
         member_changed(&Versions::read(change, |kv| MEMBERS.decode(kv).ok())?)

@@ -92,7 +92,7 @@ impl Translator {
             _ => return None,
         };
         let control = &self.api.control;
-        let member = control.member(node).ok().flatten();
+        let member = control.nodes().member(node).ok().flatten();
         let address = member.as_ref().map_or("", |it| it.peer.as_str());
         let host = address.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
         let name = member.as_ref().map_or(control.node_name(), |it| &it.name);

@@ -124,7 +124,8 @@ impl Call {
     async fn fetch_for_build(&self, catalog: &Catalog, tag: &str, node: u64) {
         let Some(image) = catalog.tagged(tag) else { return };
         // If the tag is not recorded cluster-wide, keep the node's own image for it.
-        let is_recorded = self.control().tagged_image(tag).is_ok_and(|record| record.is_some());
+        let is_recorded =
+            self.control().images().tagged_image(tag).is_ok_and(|record| record.is_some());
         let has_own = !is_recorded && self.inspect_on(node, tag).await.is_ok();
         if !has_own && let Err(error) = self.provide(catalog, image, Some(tag), node).await {
             tracing::warn!(
@@ -146,7 +147,7 @@ impl Call {
             let own: Vec<EngineImage> =
                 list.into_iter().map(|it| EngineImage::new(node, it)).collect();
             let mut moved = Vec::new();
-            for record in self.control().tagged_images()?.into_values() {
+            for record in self.control().images().tagged_images()?.into_values() {
                 let tag = familiar_name(&record.image);
                 let is_recorded =
                     |digest: String| digest == record.digest || digest == record.registry_digest;

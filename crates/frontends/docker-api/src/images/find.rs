@@ -42,7 +42,8 @@ impl Call {
         // Listing all images is slow, so first try a single inspect request per node.
         if is_tag(reference) {
             self.api.catch_up().await;
-            let recorded = self.control().tagged_image(reference)?.map(|record| record.digest);
+            let recorded =
+                self.control().images().tagged_image(reference)?.map(|record| record.digest);
             let found = self.inspect_everywhere(recorded.as_deref().unwrap_or(reference)).await?;
             let nodes = found.iter().map(|image| image.node).collect();
             match found.into_iter().min_by_key(EngineImage::rank) {
@@ -99,9 +100,9 @@ impl Call {
 
     /// Returns the members that are not known to be down. This node is always among them.
     pub(super) fn live_nodes(&self) -> Result<Vec<u64>, Failure> {
-        let (health, own) = (self.control().node_health()?, self.control().node_id());
+        let (health, own) = (self.control().nodes().node_health()?, self.control().node_id());
         let is_live = |id: &u64| health.get(id).is_none_or(|it| it.state != Health::Down);
-        let others = self.control().members()?.into_iter().map(|member| member.id);
+        let others = self.control().nodes().members()?.into_iter().map(|member| member.id);
         Ok(std::iter::once(own).chain(others.filter(|id| *id != own).filter(is_live)).collect())
     }
 
@@ -126,7 +127,7 @@ impl Call {
     pub(super) async fn catalog(&self, all: bool) -> Result<Catalog, Failure> {
         self.api.catch_up().await;
         // A tag is recorded after its image exists, so the records are read first.
-        let records = self.control().tagged_images()?.into_values().map(|it| {
+        let records = self.control().images().tagged_images()?.into_values().map(|it| {
             (
                 familiar_name(&it.image),
                 TaggedImage { id: it.digest, registry_digest: it.registry_digest },

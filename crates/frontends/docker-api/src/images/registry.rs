@@ -124,7 +124,7 @@ impl Call {
     /// Adds the credentials of `smrctl registry login` if the client sent none.
     async fn use_stored_login(&mut self, reference: &str) {
         if self.sent_credentials().is_none()
-            && let Some(auth) = self.control().registry_auth(reference).await
+            && let Some(auth) = self.control().images().registry_auth(reference).await
             && let Ok(value) = HeaderValue::try_from(auth_header(&auth))
         {
             self.headers.insert(AUTH_HEADER, value);

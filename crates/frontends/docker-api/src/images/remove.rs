@@ -32,7 +32,7 @@ pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
             .removal(name, image, force, &call.image_uses().await?)
             .map_err(Failure::conflict)?,
         // The nodes that had the image are gone, but the record remains.
-        None if is_tag(name) && call.control().tagged_image(name)?.is_some() => {
+        None if is_tag(name) && call.control().images().tagged_image(name)?.is_some() => {
             Removal { untagged: vec![familiar_name(name)], ..Removal::default() }
         }
         None => return Err(no_such_image(name)),
@@ -55,13 +55,13 @@ pub(super) async fn prune(call: Call, _: RelayBody) -> Reply {
     }));
     // Keep previous images for `smrctl rollout undo`. An image that was pushed directly to the
     // cluster cannot be pulled from a registry again.
-    for object in call.control().objects().await?.objects {
+    for object in call.control().objects().snapshot().await?.objects {
         if !matches!(object.definition.spec, Spec::Containers(..))
             || docker_id(&object.definition).is_some()
         {
             continue;
         }
-        for generation in call.control().history(&object.key()).await? {
+        for generation in call.control().objects().history(&object.key()).await? {
             let images = generation.inputs.images.clone().into_values();
             let images = images.chain(recorded_digests(generation.inputs));
             uses.extend(images.map(|image| ImageUse {
@@ -107,7 +107,7 @@ impl Call {
     /// Otherwise, the object would resolve the tag in a registry next time.
     async fn check_tag_is_unused(&self, tag: &str) -> Result<(), Failure> {
         let tag = familiar_name(tag);
-        for object in self.control().objects().await?.objects {
+        for object in self.control().objects().snapshot().await?.objects {
             let Spec::Containers(spec, init) = &object.definition.spec else { continue };
             let mut names =
                 init.iter().map(|it| it.image_reference()).chain([spec.image_reference()]);
@@ -136,7 +136,7 @@ impl Call {
                 }
             }
         }
-        for object in self.control().objects().await?.objects {
+        for object in self.control().objects().snapshot().await?.objects {
             let Spec::Containers(spec, init) = &object.definition.spec else { continue };
             let user = match docker_id(&object.definition) {
                 // Already counted by image id. The tag may point to another image by now.
@@ -144,7 +144,8 @@ impl Call {
                 Some(id) => format!("container {}", short_id(id)),
                 None => format!("`{}`", object.key()),
             };
-            let entry = self.control().object_at(&object.key(), object.generation).await?;
+            let entry =
+                self.control().objects().object_at(&object.key(), object.generation).await?;
             let recorded = entry.into_iter().flat_map(|it| recorded_digests(it.inputs));
             uses.extend(recorded.map(|image| ImageUse {
                 image,
@@ -177,8 +178,8 @@ impl Call {
         }));
         results.await.into_iter().collect::<Result<(), _>>()?;
         for tag in &removal.untagged {
-            if self.control().tagged_image(tag)?.is_some() {
-                self.control().forget_pushed_image(tag).await?;
+            if self.control().images().tagged_image(tag)?.is_some() {
+                self.control().images().forget_pushed_image(tag).await?;
             }
         }
         Ok(())

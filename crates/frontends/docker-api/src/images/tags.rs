@@ -137,7 +137,7 @@ impl Call {
             node: self.member_name(node),
             by: self.actor.name.clone(),
         };
-        self.control().record_tagged_image(&image).await.map_err(|error| {
+        self.control().images().record_tagged_image(&image).await.map_err(|error| {
             let (Failure { status, message }, node) = (error.into(), &image.node);
             Failure::new(
                 status,

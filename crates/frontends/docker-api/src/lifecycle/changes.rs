@@ -109,6 +109,7 @@ impl Call {
         let mut follower = self.follow(container)?;
         let generation = match self
             .control()
+            .releases()
             .replace_definition(&stored, definition, &self.actor)
             .await
         {

@@ -96,7 +96,7 @@ impl Follower {
 
     fn is_unreachable(&self, node: u64) -> bool {
         let health = self.control.row(&HEALTH.key(node)).ok().flatten();
-        health.is_some_and(|it| it.state == Health::Down) || self.control.is_removed(node)
+        health.is_some_and(|it| it.state == Health::Down) || self.control.nodes().is_removed(node)
     }
 
     /// If the node will no longer report on the replica, returns the reason.

@@ -100,7 +100,12 @@ impl Call {
         is_forced: bool,
     ) -> Result<bool, Failure> {
         let (key, mut follower) = (container.status.key.object(), self.follow(container)?);
-        if !self.control().remove_container(&key, with_volumes, is_forced, &self.actor).await? {
+        if !self
+            .control()
+            .replicas()
+            .remove_container(&key, with_volumes, is_forced, &self.actor)
+            .await?
+        {
             return Ok(false);
         }
         let gone = tokio::time::timeout(ACTION_TIMEOUT, follower.until_gone()).await;

@@ -132,7 +132,7 @@ impl Call {
                 "a container can have at most {MAX_LINKS} links"
             )));
         }
-        let has_peers = self.control().members()?.len() > 1;
+        let has_peers = self.control().nodes().members()?.len() > 1;
         let mut resolved = Vec::new();
         for (target, alias) in links {
             let found = self.api.find_container(&target).await.ok();

@@ -100,6 +100,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
                 .map_err(invalid_argument)?;
             let key = stored.key();
             return match control
+                .releases()
                 .roll_back_exactly(&key, previous.generation, version, &call.actor)
                 .await
             {
@@ -137,7 +138,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
     // Until a rollback is stored, the leader would treat a definition that is equivalent to the
     // rolled-back one as the same failed update. Mark it as a retry so that it is rolled out again.
     if let Some(rollout) = rollout.filter(|it| is_rollback_unstored(it))
-        && let Some(failed) = control.object_at(&key, rollout.to).await?
+        && let Some(failed) = control.objects().object_at(&key, rollout.to).await?
         && service::is_equivalent(&failed.definition, &definition)
     {
         service::retried(&mut definition, stored.generation + 1);
@@ -163,6 +164,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
     // As in Swarm, an update without changes resumes a rollout that was paused by failures.
     if is_unchanged && rollout.is_some_and(|it| it.has_failed()) {
         control
+            .releases()
             .change_rollout(&key.group, &key.name, RolloutAction::Resume, None, &call.actor)
             .await?;
     }
@@ -172,7 +174,7 @@ pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
 pub(super) async fn remove(call: Call, _: RelayBody) -> Reply {
     let found = call.api.find_swarm_object(Kind::Containers, "service", &call.name).await?;
     call.api.check_service_removal(&found, &call.name).await?;
-    match call.control().delete(&found.object.key(), None, &call.actor).await {
+    match call.control().objects().delete(&found.object.key(), None, &call.actor).await {
         Ok(_) => Ok(empty(StatusCode::OK)),
         Err(Error::NoObject { .. }) => {
             Err(Failure::not_found(format!("service {} not found", call.name)))
@@ -240,6 +242,7 @@ impl Call {
             }
             match self
                 .control()
+                .objects()
                 .apply_request(ApplyRequest::at_revision(definition, 0), &self.actor)
                 .await
             {

@@ -36,7 +36,7 @@ impl Lookups {
         let mut all = Self::networks(call).await?;
         all.data = call.api.swarm_objects(Kind::Secret).await?;
         all.data.extend(call.api.swarm_objects(Kind::Resource).await?);
-        all.nodes = call.control().members()?.into_iter().map(|it| it.name).collect();
+        all.nodes = call.control().nodes().members()?.into_iter().map(|it| it.name).collect();
         all.services = call.api.swarm_objects(Kind::Containers).await?;
         all.services.retain(|it| it.id != id);
         Ok(all)

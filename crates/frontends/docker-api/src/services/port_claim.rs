@@ -69,7 +69,7 @@ impl PortClaim {
         let control = call.control();
         let mut request = smr_control::ApplyRequest::at_revision(service, revision);
         request.preconditions.push(smr_control::Precondition::RouteClaim(self.0));
-        match control.apply_request(request, &call.actor).await {
+        match control.objects().apply_request(request, &call.actor).await {
             Err(Error::Contended { .. }) if control.revision_of(&ROUTE_CLAIM)? != self.0 => {
                 Err(Failure::new(LOST, "another service has published a port"))
             }

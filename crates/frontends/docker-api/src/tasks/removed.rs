@@ -31,7 +31,7 @@ pub(super) async fn write_tasks(
     if group == GROUP || FILTERS.iter().any(|it| *it != "label" && !filters.values(it).is_empty()) {
         return Ok(());
     }
-    let (revision, views) = call.control().replica_views(Some(&group), None)?;
+    let (revision, views) = call.control().replicas().replica_views(Some(&group), None)?;
     for status in views.iter().map(|it| &it.status) {
         let is_stopping = !status.node_down && status.engine_state == Some(EngineState::Running);
         if !is_stopping || call.control().object(&status.key.object()).await?.is_some() {

@@ -67,8 +67,11 @@ impl ServiceTasks {
             used.extend(status.past.iter().map(|it| it.generation).chain([status.generation]));
         }
         for generation in used.into_iter().filter(|it| *it < object.generation) {
-            let found =
-                control.object_at(&key, generation).await?.filter(|it| it.uid == object.uid);
+            let found = control
+                .objects()
+                .object_at(&key, generation)
+                .await?
+                .filter(|it| it.uid == object.uid);
             read.generations.extend(found.map(|it| (generation, Arc::new(it))));
         }
         read.generations.insert(object.generation, Arc::clone(&object));
@@ -85,7 +88,7 @@ impl ServiceTasks {
     fn read_statuses(&mut self, api: &DockerApi) -> Result<(), Failure> {
         let (object, control) = (&self.service.object, &api.control);
         let meta = &object.definition.meta;
-        let (_, views) = control.replica_views(Some(&meta.group), Some(&meta.name))?;
+        let (_, views) = control.replicas().replica_views(Some(&meta.group), Some(&meta.name))?;
         let mut nodes = BTreeMap::new();
         for view in views {
             let placement = match &view.assignment {

@@ -64,7 +64,7 @@ impl Call {
                 object.short()
             )));
         }
-        let (members, health) = (self.api.member_names()?, self.control().node_health()?);
+        let (members, health) = (self.api.member_names()?, self.control().nodes().node_health()?);
         // Skip nodes that were removed from the cluster. Their data is permanently unreachable.
         let nodes: Vec<_> = members.iter().filter(|(id, _)| volume.nodes.contains(id)).collect();
         for (id, node) in &nodes {
@@ -83,7 +83,7 @@ impl Call {
             }
         }
         if let Some(key) = &volume.object {
-            match self.control().delete(key, None, &self.actor).await {
+            match self.control().objects().delete(key, None, &self.actor).await {
                 Ok(_) => {}
                 Err(Error::InUse { .. }) => return Err(refused("volume is in use".to_owned())),
                 Err(error) => return Err(error.into()),
@@ -95,7 +95,7 @@ impl Call {
                 _ => {}
             }
         }
-        Ok(self.control().forget_removed_volume(name).await?)
+        Ok(self.control().data().forget_removed_volume(name).await?)
     }
 
     /// Asks a node's engine, and returns why the volume must not be removed there.

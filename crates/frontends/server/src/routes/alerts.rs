@@ -23,7 +23,7 @@ pub(super) async fn list(
     State(api): State<Api>,
     ReadControl(control): ReadControl,
 ) -> Result<Json<AlertList>, Failure> {
-    let list = control.alerts().await?;
+    let list = control.events().alerts().await?;
     let unnotified = api.runtime.alerts.unnotified(&list.receivers);
     Ok(Json(AlertList { notes: control.admin().notes(), unnotified, ..list }))
 }
@@ -61,7 +61,7 @@ pub(super) async fn delete_receiver(
     State(api): State<Api>,
     Path(ReceiverPath { name }): Path<ReceiverPath>,
 ) -> Result<Json<ReceiverChanged>, Failure> {
-    if api.control.delete_receiver(&name).await? {
+    if api.control.events().delete_receiver(&name).await? {
         return Ok(Json(ReceiverChanged { name, existed: true, answer: None }));
     }
 

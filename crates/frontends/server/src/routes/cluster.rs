@@ -27,7 +27,7 @@ pub(super) async fn status(
     State(api): State<Api>,
     ReadControl(control): ReadControl,
 ) -> Result<Json<ClusterStatus>, Failure> {
-    let mut status = control.cluster_status().await?;
+    let mut status = control.nodes().cluster_status().await?;
     status.notes = control.admin().notes();
     if let Some(reachability) = Reachability::probe(&api, &control).await {
         reachability.set_member_health(&mut status);
@@ -59,7 +59,7 @@ pub(super) async fn transfer(
     caller: Caller,
     Json(request): Json<TransferRequest>,
 ) -> Result<Json<ClusterStatus>, Failure> {
-    let status = api.control.cluster_status().await?;
+    let status = api.control.nodes().cluster_status().await?;
     if caller.role().is_node() && status.leader != Some(status.node) {
         // The request was already forwarded once; forwarding it again could loop.
         let message = "this node is no longer the leader";
@@ -72,19 +72,20 @@ pub(super) async fn transfer(
     api.runtime.node.transfer(to).await?;
     // The transfer succeeded even if the new leader is not known everywhere yet, so fall back to a
     // stale read.
-    let status = match api.control.cluster_status().await {
+    let status = match api.control.nodes().cluster_status().await {
         Ok(status) => status,
-        Err(_) => api.control.with_stale_reads(true).cluster_status().await?,
+        Err(_) => api.control.with_stale_reads(true).nodes().cluster_status().await?,
     };
     Ok(Json(status))
 }
 
 /// Writes pause during a transfer, so one that cannot succeed must not begin.
 fn running_member(api: &Api, name: &str) -> Result<u64, Failure> {
-    let member = api.control.find_member(name)?;
+    let member = api.control.nodes().find_member(name)?;
 
     if api
         .control
+        .nodes()
         .node_health()?
         .get(&member.id)
         .is_some_and(|it| it.state == smr_model::Health::Down)
@@ -100,7 +101,7 @@ fn running_member(api: &Api, name: &str) -> Result<u64, Failure> {
 pub(super) async fn settings(
     ReadControl(control): ReadControl,
 ) -> Result<Json<ClusterSettings>, Failure> {
-    Ok(Json(control.cluster_status().await?.settings))
+    Ok(Json(control.nodes().cluster_status().await?.settings))
 }
 
 pub(super) async fn patch_settings(
@@ -115,7 +116,7 @@ pub(super) async fn nodes(
     State(api): State<Api>,
     ReadControl(control): ReadControl,
 ) -> Result<Json<NodeList>, Failure> {
-    let mut nodes = control.nodes().await?;
+    let mut nodes = control.nodes().list().await?;
     if let Some(reachability) = Reachability::probe(&api, &control).await {
         reachability.set_node_health(&mut nodes.items);
     }
@@ -127,7 +128,7 @@ pub(super) async fn node(
     ReadControl(control): ReadControl,
     Path(path): Path<NodePath>,
 ) -> Result<Json<NodeView>, Failure> {
-    let mut node = control.node(&path.node).await?;
+    let mut node = control.nodes().node(&path.node).await?;
     if let Some(reachability) = Reachability::probe(&api, &control).await {
         reachability.set_node_health(std::slice::from_mut(&mut node));
     }
@@ -149,11 +150,12 @@ pub(super) async fn remove_node(
     Path(path): Path<NodePath>,
     Query(query): Query<NodeRemoveQuery>,
 ) -> Result<Json<NodeRemoved>, Failure> {
-    let node = api.control.node(&path.node).await?;
+    let node = api.control.nodes().node(&path.node).await?;
     let (actor, now) = (caller.actor(), Timestamp::now());
     let own = Some(caller.identity());
-    let is_restricted = api.control.member(node.status.id)?.is_some_and(|it| it.restricted);
-    let held = is_restricted.then(|| api.control.secrets_of_node(node.status.id)).transpose()?;
+    let is_restricted = api.control.nodes().member(node.status.id)?.is_some_and(|it| it.restricted);
+    let held =
+        is_restricted.then(|| api.control.nodes().secrets_of_node(node.status.id)).transpose()?;
     let held = held.map(|keys| keys.iter().map(ToString::to_string).collect());
     let RemovedNode { revoked, kept, .. } =
         api.control.admin().remove_node(&path.node, query.force, &actor, now, own).await?;

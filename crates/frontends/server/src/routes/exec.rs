@@ -72,7 +72,7 @@ async fn open(
         let message = "parameter `command` must be a JSON array of at least one string";
         return Err(Failure::new(Code::BadRequest, message).hint("use `[\"ls\", \"-l\"]`"));
     }
-    let replica = api.control.find_replica(&path.group, &path.replica).await?.key;
+    let replica = api.control.replicas().find_replica(&path.group, &path.replica).await?.key;
     let upgrade = websocket(&api, request).await?;
     let (replicas, is_forwarded) = (&api.runtime.replicas, caller.role().is_node());
     let session = match container {

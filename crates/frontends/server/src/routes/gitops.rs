@@ -14,14 +14,14 @@ use crate::{
 };
 
 pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<GitopsList>, Failure> {
-    Ok(Json(control.gitops(None).await?))
+    Ok(Json(control.projects().gitops(None).await?))
 }
 
 pub(super) async fn find(
     ReadControl(control): ReadControl,
     Path(path): Path<NamePath>,
 ) -> Result<Json<GitopsView>, Failure> {
-    Ok(Json(control.gitops_of(&path.group, &path.name).await?))
+    Ok(Json(control.projects().gitops_of(&path.group, &path.name).await?))
 }
 
 pub(super) async fn request(
@@ -32,7 +32,8 @@ pub(super) async fn request(
     let ActionPath { group, name, action } = path;
     // Release is a separate action, so that older nodes reject it instead of removing anything.
     if action == routes::GITOPS_RELEASE {
-        let released = api.control.release_gitops(&group, &name, &caller.actor()).await?;
+        let released =
+            api.control.projects().release_gitops(&group, &name, &caller.actor()).await?;
         return Ok(Json(released));
     }
     let known = GitopsAction::ALL.into_iter().find(|known| known.as_str() == action);
@@ -40,7 +41,8 @@ pub(super) async fn request(
         let message = format!("unknown repository action `{action}`");
         return Err(Failure::new(Code::NotFound, message).hint("use refresh, sync or release"));
     };
-    let requested = api.control.request_gitops(&group, &name, action, &caller.actor()).await?;
+    let requested =
+        api.control.projects().request_gitops(&group, &name, action, &caller.actor()).await?;
     Ok(Json(requested))
 }
 

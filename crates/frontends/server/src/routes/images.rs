@@ -19,14 +19,14 @@ pub(super) async fn stored(State(api): State<Api>) -> Result<Json<StoredImageLis
 }
 
 pub(super) async fn kept(State(api): State<Api>) -> Result<Json<KeptImageList>, Failure> {
-    Ok(Json(api.control.kept_images().await?))
+    Ok(Json(api.control.images().kept_images().await?))
 }
 
 pub(super) async fn builds(
     State(api): State<Api>,
     Query(query): Query<BuildQuery>,
 ) -> Result<Json<BuildList>, Failure> {
-    Ok(Json(api.control.builds_of(&query.group).await?))
+    Ok(Json(api.control.images().builds_of(&query.group).await?))
 }
 
 pub(super) async fn plan(
@@ -58,6 +58,6 @@ pub(super) async fn forget(
     State(api): State<Api>,
     Query(query): Query<ImageForget>,
 ) -> Result<Json<ImageForgotten>, Failure> {
-    let forgotten = api.control.forget_pushed_image(&query.image).await?;
+    let forgotten = api.control.images().forget_pushed_image(&query.image).await?;
     Ok(Json(ImageForgotten { forgotten }))
 }

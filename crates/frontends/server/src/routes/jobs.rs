@@ -14,14 +14,14 @@ use crate::{
 };
 
 pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<JobList>, Failure> {
-    Ok(Json(control.jobs().await?))
+    Ok(Json(control.data().jobs().await?))
 }
 
 pub(super) async fn get(
     ReadControl(control): ReadControl,
     Path(key): Path<JobKey>,
 ) -> Result<Json<JobHistory>, Failure> {
-    Ok(Json(control.job_history(&key).await?))
+    Ok(Json(control.data().job_history(&key).await?))
 }
 
 pub(super) async fn change(
@@ -30,13 +30,13 @@ pub(super) async fn change(
     Path(key): Path<JobKey>,
     Json(request): Json<JobRequest>,
 ) -> Result<Json<JobResponse>, Failure> {
-    Ok(Json(api.control.change_job(&key, request.action, &caller.actor()).await?))
+    Ok(Json(api.control.data().change_job(&key, request.action, &caller.actor()).await?))
 }
 
 pub(super) async fn operations(
     ReadControl(control): ReadControl,
 ) -> Result<Json<OperationList>, Failure> {
-    Ok(Json(control.operations().await?))
+    Ok(Json(control.data().operations().await?))
 }
 
 pub(super) async fn start_operation(
@@ -45,5 +45,5 @@ pub(super) async fn start_operation(
     Json(request): Json<DataRequest>,
 ) -> Result<Json<OperationView>, Failure> {
     let replica = smr_model::ReplicaKey::new(&request.group, &request.name, request.index);
-    Ok(Json(api.control.start_operation(&replica, &request, &caller.actor()).await?))
+    Ok(Json(api.control.data().start_operation(&replica, &request, &caller.actor()).await?))
 }

@@ -18,7 +18,7 @@ use crate::{
 pub(super) async fn health(State(api): State<Api>) -> (StatusCode, Json<Health>) {
     let mut health = api.runtime.node.health().await;
     health.notes.extend(api.control.admin().notes());
-    health.notes.extend(api.control.backup_note());
+    health.notes.extend(api.control.data().backup_note());
     let status = if health.ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(health))
 }

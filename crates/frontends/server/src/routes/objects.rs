@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use axum::extract::State;
 use serde::Deserialize;
-use smr_control::ApplyRequest;
 use smr_model::{DEFAULT_PREFIX, ObjectKey};
 use smr_wire::{
     ApplyAction, ApplyQuery, ApplyResponse, Code, DeleteQuery, DeleteResponse, Object, ObjectList,
@@ -56,8 +55,8 @@ pub(super) async fn apply(
     Text(body): Text,
 ) -> Result<Json<ApplyResponse>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
-    let request = ApplyRequest::decode(&body, source, &query)?;
-    let applied = api.control.apply_request(request, &caller.actor()).await?;
+    let request = smr_control::decode_apply(&body, source, &query)?;
+    let applied = api.control.objects().apply_request(request, &caller.actor()).await?;
     Ok(apply_response(&api, &query, applied).await)
 }
 
@@ -94,20 +93,20 @@ pub(super) async fn remove(
     Text(body): Text,
 ) -> Result<Json<DeleteResponse>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
-    api.control.check_project_removal(&query.projects, &body, source).await?;
+    api.control.projects().check_project_removal(&query.projects, &body, source).await?;
     let done = if query.volumes {
-        api.control.remove_with_volumes(&body, source, &caller.actor()).await?
+        api.control.projects().remove_with_volumes(&body, source, &caller.actor()).await?
     } else {
-        api.control.remove(&body, source, &caller.actor()).await?
+        api.control.objects().remove(&body, source, &caller.actor()).await?
     };
-    Ok(Json(api.control.settle_image_volumes(done, query.volumes).await?))
+    Ok(Json(api.control.data().settle_image_volumes(done, query.volumes).await?))
 }
 
 pub(super) async fn list(
     ReadControl(control): ReadControl,
     Query(query): Query<ObjectQuery>,
 ) -> Result<Json<ObjectList>, Failure> {
-    Ok(Json(control.list(&query).await?))
+    Ok(Json(control.objects().list(&query).await?))
 }
 
 pub(super) async fn find(
@@ -116,7 +115,7 @@ pub(super) async fn find(
     Query(query): Query<ObjectQuery>,
 ) -> Result<Json<Object>, Failure> {
     let key = path.key(query.prefix)?;
-    Ok(Json(control.get(&key, query.reveal).await?))
+    Ok(Json(control.objects().get(&key, query.reveal).await?))
 }
 
 pub(super) async fn patch(
@@ -136,7 +135,7 @@ pub(super) async fn patch(
         Failure::new(Code::BadRequest, message)
             .hint("send a JSON merge patch such as `{\"spec\": {\"replicas\": 2}}`")
     })?;
-    let patched = api.control.patch(&key, &patch, query.dry_run, &caller.actor()).await?;
+    let patched = api.control.objects().patch(&key, &patch, query.dry_run, &caller.actor()).await?;
     Ok(Json(patched))
 }
 
@@ -147,8 +146,8 @@ pub(super) async fn delete(
     Query(query): Query<DeleteQuery>,
 ) -> Result<Json<DeleteResponse>, Failure> {
     let key = path.key(query.prefix)?;
-    let done = api.control.delete_all(vec![key.clone()], None, &caller.actor()).await?;
-    let done = api.control.settle_image_volumes(done, query.volumes).await?;
+    let done = api.control.objects().delete_all(vec![key.clone()], None, &caller.actor()).await?;
+    let done = api.control.data().settle_image_volumes(done, query.volumes).await?;
     if !done.missing.is_empty() {
         return Err(smr_control::Error::NoObject { key }.into());
     }
@@ -159,14 +158,14 @@ pub(super) async fn verdicts(
     State(api): State<Api>,
     Json(request): Json<VerdictRequest>,
 ) -> Result<Json<VerdictList>, Failure> {
-    Ok(Json(api.control.verdicts(&request).await?))
+    Ok(Json(api.control.releases().verdicts(&request).await?))
 }
 
 pub(super) async fn project(
     ReadControl(control): ReadControl,
     Path(name): Path<String>,
 ) -> Result<Json<ProjectView>, Failure> {
-    Ok(Json(control.project_view(&name).await?))
+    Ok(Json(control.projects().project_view(&name).await?))
 }
 
 pub(super) async fn delete_project(
@@ -175,6 +174,6 @@ pub(super) async fn delete_project(
     Path(name): Path<String>,
     Query(query): Query<DeleteQuery>,
 ) -> Result<Json<DeleteResponse>, Failure> {
-    let done = api.control.remove_project(&name, query.volumes, &caller.actor()).await?;
-    Ok(Json(api.control.settle_image_volumes(done, query.volumes).await?))
+    let done = api.control.projects().remove_project(&name, query.volumes, &caller.actor()).await?;
+    Ok(Json(api.control.data().settle_image_volumes(done, query.volumes).await?))
 }

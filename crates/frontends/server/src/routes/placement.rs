@@ -19,7 +19,7 @@ pub(super) async fn rollout(
     ReadControl(control): ReadControl,
     Path(path): Path<NamePath>,
 ) -> Result<Json<RolloutView>, Failure> {
-    Ok(Json(control.rollout(&path.group, &path.name).await?))
+    Ok(Json(control.releases().rollout(&path.group, &path.name).await?))
 }
 
 pub(super) async fn change_rollout(
@@ -41,7 +41,7 @@ pub(super) async fn change_rollout(
         return Err(Failure::new(Code::BadRequest, message).hint("use it only with undo"));
     }
     let actor = caller.actor();
-    let changed = api.control.change_rollout(&group, &name, action, query.to, &actor);
+    let changed = api.control.releases().change_rollout(&group, &name, action, query.to, &actor);
     Ok(Json(changed.await?))
 }
 
@@ -50,7 +50,7 @@ pub(super) async fn roll_back(
     caller: Caller,
     Json(request): Json<RollbackRequest>,
 ) -> Result<Json<RollbackResponse>, Failure> {
-    Ok(Json(api.control.roll_back(&request, &caller.actor()).await?))
+    Ok(Json(api.control.releases().roll_back(&request, &caller.actor()).await?))
 }
 
 pub(super) async fn purge(
@@ -58,14 +58,14 @@ pub(super) async fn purge(
     caller: Caller,
     Json(key): Json<ObjectKey>,
 ) -> Result<Json<PurgeResponse>, Failure> {
-    Ok(Json(api.control.purge(&key, &caller.actor()).await?))
+    Ok(Json(api.control.objects().purge(&key, &caller.actor()).await?))
 }
 
 pub(super) async fn explain(
     ReadControl(control): ReadControl,
     Path(path): Path<NamePath>,
 ) -> Result<Json<PlacementExplanation>, Failure> {
-    Ok(Json(control.explain_placement(&path.group, &path.name).await?))
+    Ok(Json(control.replicas().explain_placement(&path.group, &path.name).await?))
 }
 
 pub(super) async fn plan(
@@ -75,5 +75,5 @@ pub(super) async fn plan(
     Text(body): Text,
 ) -> Result<Json<PlacementPlan>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
-    Ok(Json(control.plan(&body, source, &caller.actor()).await?))
+    Ok(Json(control.replicas().plan(&body, source, &caller.actor()).await?))
 }

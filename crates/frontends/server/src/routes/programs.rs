@@ -25,7 +25,7 @@ pub(super) struct TrialPath {
 /// Resolves the target node's ID. A request forwarded by a node must be for this node; it is never
 /// forwarded twice.
 fn target(api: &Api, caller: &Caller, node: &str) -> Result<u64, Failure> {
-    let id = api.control.find_member(node)?.id;
+    let id = api.control.nodes().find_member(node)?.id;
     if caller.role().is_node() && id != api.control.node_id() {
         let message = format!("this node is not `{node}`");
         return Err(Failure::new(Code::Conflict, message).hint("try again"));

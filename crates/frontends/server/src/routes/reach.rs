@@ -40,7 +40,7 @@ pub(super) async fn reach(
 ) -> Result<Json<ReachResponse>, Failure> {
     check(&request).map_err(|message| Failure::new(Code::BadRequest, message))?;
     if let Some(node) = &request.node {
-        let id = api.control.find_member(node)?.id;
+        let id = api.control.nodes().find_member(node)?.id;
         if id != api.control.node_id() {
             // A request is forwarded at most once.
             let forward = api.relays.reach.as_ref().filter(|_| !caller.role().is_node());

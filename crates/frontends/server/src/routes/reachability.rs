@@ -23,7 +23,7 @@ pub(super) struct Reachability {
 impl Reachability {
     /// Checks reachability, or returns `None` if the stored health is current.
     pub(super) async fn probe(api: &Api, control: &Control) -> Option<Self> {
-        if !control.is_stale() || control.leader().is_some() {
+        if !control.is_stale() || control.nodes().leader().is_some() {
             return None;
         }
         Some(Self { own_id: control.node_id(), others: api.runtime.node.ping_members().await })

@@ -147,7 +147,7 @@ async fn archive(
     query: &FilesQuery,
     body: Body,
 ) -> Result<RelayBody, Failure> {
-    let status = api.control.find_replica(&path.group, &path.replica).await?;
+    let status = api.control.replicas().find_replica(&path.group, &path.replica).await?;
     let target = Target { api, actor: caller.actor(), status: &status };
     let path = utf8_percent_encode(&query.path, NON_ALPHANUMERIC);
     let endpoint = format!("archive?noOverwriteDirNonDir=true&path={path}");
@@ -175,7 +175,7 @@ pub(super) async fn port(
     Query(PortQuery { port }): Query<PortQuery>,
     request: Request,
 ) -> Result<Response, Failure> {
-    let status = api.control.find_replica(&path.group, &path.replica).await?;
+    let status = api.control.replicas().find_replica(&path.group, &path.replica).await?;
     let upgrade = exec::websocket(&api, request).await?;
     let (input, mut messages) = mpsc::channel(4);
     let messages = stream::poll_fn(move |context| messages.poll_recv(context));

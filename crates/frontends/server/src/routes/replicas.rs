@@ -26,14 +26,14 @@ pub(super) async fn list(
     ReadControl(control): ReadControl,
     Query(query): Query<ReplicaQuery>,
 ) -> Result<Json<ReplicaList>, Failure> {
-    Ok(Json(control.replicas(&query).await?))
+    Ok(Json(control.replicas().list(&query).await?))
 }
 
 pub(super) async fn find(
     ReadControl(control): ReadControl,
     Path(path): Path<ReplicaPath>,
 ) -> Result<Json<ReplicaDetail>, Failure> {
-    Ok(Json(control.replica(&path.group, &path.replica).await?))
+    Ok(Json(control.replicas().replica(&path.group, &path.replica).await?))
 }
 
 pub(super) async fn restart(
@@ -44,9 +44,12 @@ pub(super) async fn restart(
 ) -> Result<Json<RestartResponse>, Failure> {
     let (group, name, actor) = (&path.group, &path.replica, caller.actor());
     let restarting = if query.pull {
-        api.control.restart_with_new_images(group, name, query.ignore_pull_failures, &actor).await?
+        api.control
+            .releases()
+            .restart_with_new_images(group, name, query.ignore_pull_failures, &actor)
+            .await?
     } else {
-        api.control.restart(group, name, &actor).await?
+        api.control.replicas().restart(group, name, &actor).await?
     };
     Ok(Json(restarting))
 }
@@ -59,6 +62,7 @@ pub(super) async fn stop(
 ) -> Result<Json<StopResponse>, Failure> {
     let response = api
         .control
+        .replicas()
         .stop(&path.group, &path.replica, query.message.as_deref(), &caller.actor())
         .await?;
     Ok(Json(response))
@@ -69,13 +73,16 @@ pub(super) async fn start(
     caller: Caller,
     Path(path): Path<ReplicaPath>,
 ) -> Result<Json<StopResponse>, Failure> {
-    let response =
-        api.control.set_stopped(&path.group, &path.replica, false, &caller.actor()).await?;
+    let response = api
+        .control
+        .replicas()
+        .set_stopped(&path.group, &path.replica, false, &caller.actor())
+        .await?;
     Ok(Json(response))
 }
 
 pub(super) async fn images(ReadControl(control): ReadControl) -> Result<Json<ImageList>, Failure> {
-    Ok(Json(control.images().await?))
+    Ok(Json(control.replicas().images().await?))
 }
 
 pub(super) async fn usage(
@@ -99,7 +106,7 @@ pub(super) async fn logs(
         let message = "logs of previous init containers are not kept";
         return Err(Failure::new(Code::BadRequest, message).hint("use `previous` without `init`"));
     }
-    let status = api.control.find_replica(&path.group, &path.replica).await?;
+    let status = api.control.replicas().find_replica(&path.group, &path.replica).await?;
     let mut response = if query.removed {
         super::history::removed_logs(&api, caller, &status.key, query)?
     } else if let Some(log) = super::relayed::logs(&api, &caller, &status, &query).await {
@@ -120,7 +127,7 @@ pub(super) async fn debug(
     Path(path): Path<ReplicaPath>,
     Query(query): Query<LogQuery>,
 ) -> Result<Response, Failure> {
-    let replica = api.control.find_replica(&path.group, &path.replica).await?.key;
+    let replica = api.control.replicas().find_replica(&path.group, &path.replica).await?.key;
     let lines = api.runtime.replicas.debug_log(&replica, &query, caller.role().is_node()).await?;
     Ok(respond::text(lines, api.stream_end(caller)))
 }

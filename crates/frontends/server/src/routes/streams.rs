@@ -18,9 +18,9 @@ pub(super) async fn events(
     Query(query): Query<EventQuery>,
 ) -> Result<Unchecked, Failure> {
     if !query.follow {
-        return Ok(Unchecked(json(StatusCode::OK, &control.events(&query).await?)));
+        return Ok(Unchecked(json(StatusCode::OK, &control.events().list(&query).await?)));
     }
-    Ok(Unchecked(lines(control.follow_events(&query).await?, api.stream_end(caller))))
+    Ok(Unchecked(lines(control.events().follow_events(&query).await?, api.stream_end(caller))))
 }
 
 pub(super) async fn watch(
@@ -29,5 +29,5 @@ pub(super) async fn watch(
     ReadControl(control): ReadControl,
     Query(query): Query<WatchQuery>,
 ) -> Result<Response, Failure> {
-    Ok(lines(control.watch(&query).await?, api.stream_end(caller)))
+    Ok(lines(control.events().watch(&query).await?, api.stream_end(caller)))
 }

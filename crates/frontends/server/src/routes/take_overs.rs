@@ -15,7 +15,7 @@ use crate::{
 };
 
 pub(super) async fn neighbours(State(api): State<Api>) -> Result<Json<NeighbourList>, Failure> {
-    Ok(Json(NeighbourList { items: api.control.neighbours(true).await? }))
+    Ok(Json(NeighbourList { items: api.control.nodes().neighbours(true).await? }))
 }
 
 pub(super) async fn begin(
@@ -42,7 +42,7 @@ pub(super) async fn find(
     control.barrier().await?;
 
     let missing = || Failure::new(Code::NotFound, format!("the cluster has no take-over `{name}`"));
-    Ok(Json(control.take_over(&name)?.ok_or_else(missing)?.0.view()))
+    Ok(Json(control.projects().take_over(&name)?.ok_or_else(missing)?.0.view()))
 }
 
 pub(super) async fn hand_back(

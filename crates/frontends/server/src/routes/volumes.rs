@@ -21,7 +21,7 @@ pub(super) struct ReplicaPath {
 }
 
 pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<VolumeList>, Failure> {
-    Ok(Json(control.volumes_with_backups().await?))
+    Ok(Json(control.data().volumes_with_backups().await?))
 }
 
 pub(super) async fn place(
@@ -30,7 +30,7 @@ pub(super) async fn place(
     Json(request): Json<VolumePlace>,
 ) -> Result<Json<VolumePlaced>, Failure> {
     let actor = caller.actor();
-    let done = api.control.place_volume(&request, &actor);
+    let done = api.control.data().place_volume(&request, &actor);
     Ok(Json(done.await?))
 }
 
@@ -41,7 +41,7 @@ pub(super) async fn forget(
     Query(query): Query<VolumeForget>,
 ) -> Result<Json<VolumeForgotten>, Failure> {
     let actor = caller.actor();
-    let done = api.control.forget_volumes(&group, &replica, query.volume.as_deref(), &actor);
+    let done = api.control.data().forget_volumes(&group, &replica, query.volume.as_deref(), &actor);
     Ok(Json(done.await?))
 }
 
@@ -50,5 +50,5 @@ pub(super) async fn change_copy(
     caller: Caller,
     Json(request): Json<CopyRequest>,
 ) -> Result<Json<CopyView>, Failure> {
-    Ok(Json(api.control.change_copy(&request, &caller.actor()).await?))
+    Ok(Json(api.control.data().change_copy(&request, &caller.actor()).await?))
 }

@@ -288,7 +288,11 @@ async fn apply_passwords(lab: &Lab) {
     let status = serde_json::from_value(serde_json::json!({"objects": [object]})).unwrap();
     let repository = smr_model::ObjectKey::new(smr_model::Kind::Gitops, "g", "main");
     let term = lab.control.store().leadership().borrow().term;
-    lab.control.report_gitops(term, &repository, Some(&status), Vec::new()).await.unwrap();
+    lab.control
+        .projects()
+        .report_gitops(term, &repository, Some(&status), Vec::new())
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

@@ -107,7 +107,7 @@ async fn a_machine_joins_with_a_token_and_nothing_else() {
     assert_eq!(refusal(joiner.join_requirements().await), (code, message));
     let tokens = admin.tokens().await.unwrap().items;
     assert_eq!((tokens[0].state, tokens[0].joined.as_slice()), (TokenState::UsedUp, &[2][..]));
-    assert_eq!(lab.control.members().unwrap().len(), 2);
+    assert_eq!(lab.control.nodes().members().unwrap().len(), 2);
 }
 
 #[tokio::test]
@@ -146,7 +146,7 @@ async fn expired_or_deleted_tokens_are_rejected() {
     assert_eq!(code, Code::Unauthenticated);
     assert!(message.contains("is revoked"), "{message}");
     assert!(holder(&token).join(&machine("four").request).await.unwrap_err().is_unreachable());
-    assert_eq!(lab.control.members().unwrap().len(), 3);
+    assert_eq!(lab.control.nodes().members().unwrap().len(), 3);
     let missing = admin.delete_token(token.id()).await;
     assert_eq!(missing.unwrap_err().code(), Some(Code::NotFound));
 }

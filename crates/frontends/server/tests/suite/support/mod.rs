@@ -66,7 +66,7 @@ pub(crate) async fn lab() -> Lab {
 pub(crate) async fn lab_with(change: impl FnOnce(&mut ServerConfig)) -> Lab {
     let lab = lab_over(true, change).await;
     let report = Report { put: vec![status()], ..Report::default() };
-    lab.control.report(report).await.unwrap();
+    lab.control.replicas().report(report).await.unwrap();
     let authorities = AuthoritySet::new(lab.authority.clone());
     assert!(lab.control.admin().init_authorities(&authorities).await.unwrap());
     let facts = MemberFacts {

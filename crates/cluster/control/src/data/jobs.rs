@@ -1,0 +1,138 @@
+//! Reads scheduled jobs, and stores what users ask of them. The leader acts on that.
+
+use smr_keyspace::{JOB_RUNS, OBJECTS, SCHEDULES};
+use smr_model::{JobKey, JobRun, JobState, Kind, OWN_JOB, ObjectKey, ReplicaKey, Spec, Task};
+use smr_operations::{job_run_key, job_state_key};
+use smr_planning::Actor;
+use smr_wire::{JobAction, JobHistory, JobList, JobResponse, JobView, LogQuery};
+
+use crate::{DataHandle, Error};
+
+/// The most manual runs that wait for the leader.
+const MAX_REQUESTS: usize = 8;
+
+/// A lost run continues if its node was only partitioned.
+fn may_still_run(run: &JobRun) -> bool {
+    let is_unreported = run.progress.node_id.is_some_and(|node| run.is_owed_by(node));
+    run.progress.state.is_active() || (is_unreported && !run.cancelled)
+}
+
+impl DataHandle<'_> {
+    /// Lists all jobs.
+    pub async fn jobs(self) -> Result<JobList, Error> {
+        self.control.barrier().await?;
+        let rows = self.control.scan(SCHEDULES.query())?.kvs;
+        let view =
+            |(((group, name), job), state, _)| JobView { key: JobKey { group, name, job }, state };
+        Ok(JobList { items: SCHEDULES.readable(&rows).map(view).collect() })
+    }
+
+    /// Returns a job with its runs.
+    pub async fn job_history(self, key: &JobKey) -> Result<JobHistory, Error> {
+        self.control.barrier().await?;
+        let state = self.job_state(key)?;
+        let mut runs: Vec<JobRun> =
+            self.data_plan().job_runs(key)?.into_iter().map(|(run, _)| run).collect();
+        runs.sort_by_key(|run| (run.number, run.index));
+        Ok(JobHistory { job: JobView { key: key.clone(), state }, runs })
+    }
+
+    /// Returns the run whose log a query asks for, if it is kept.
+    pub fn logged_run(
+        self,
+        replica: &ReplicaKey,
+        query: &LogQuery,
+    ) -> Result<Option<JobRun>, Error> {
+        let job = query.job.as_deref().unwrap_or(OWN_JOB);
+        query
+            .run
+            .map_or(Ok(None), |number| self.control.row(&JOB_RUNS.key((replica, (number, job)))))
+    }
+
+    /// Runs, pauses, resumes or cancels a job.
+    pub async fn change_job(
+        self,
+        key: &JobKey,
+        action: JobAction,
+        actor: &Actor,
+    ) -> Result<JobResponse, Error> {
+        let object = ObjectKey::new(Kind::Containers, &key.group, &key.name);
+        self.control
+            .update(&format!("job {key}"), async |tx| {
+                // A record that outlived its object would apply to the next object of that name.
+                tx.get_raw(&OBJECTS.key(&object))?;
+                tx.get_raw(&job_state_key(key))?;
+                let mut state = self.job_state(key)?;
+                let mut numbers = Vec::new();
+                let verb = match action {
+                    JobAction::Run if JobRun::default().decode_task(&key.job) == Task::Invalid => {
+                        let allowed = format!("`smrctl {}`", key.job.replace('.', " "));
+                        return Err(Error::Parameter {
+                            name: "job",
+                            value: key.to_string(),
+                            allowed,
+                        });
+                    }
+                    JobAction::Run if state.requested.len() >= MAX_REQUESTS => {
+                        return Err(Error::Contended { key: format!("job {key}") });
+                    }
+                    JobAction::Run => {
+                        numbers.push(state.request_run());
+                        "requested"
+                    }
+                    JobAction::Pause => {
+                        (state.paused, state.next) = (true, None);
+                        "paused"
+                    }
+                    JobAction::Resume => {
+                        state.paused = false;
+                        "resumed"
+                    }
+                    JobAction::Cancel => {
+                        numbers.append(&mut state.requested);
+                        for (run, seen) in self
+                            .data_plan()
+                            .job_runs(key)?
+                            .into_iter()
+                            .filter(|(run, _)| may_still_run(run))
+                        {
+                            let row = job_run_key(key, &run);
+                            numbers.push(run.number);
+                            tx.require(row.unchanged(seen));
+                            tx.put(&row, &JobRun { cancelled: true, ..run });
+                        }
+                        numbers.sort_unstable();
+                        numbers.dedup();
+                        "cancelled"
+                    }
+                };
+                tx.put(&job_state_key(key), &state);
+                tx.event(self.control.event(
+                    &format!("job_{verb}"),
+                    object.clone(),
+                    &format!("job `{key}` {verb}"),
+                    actor,
+                ));
+                Ok(JobResponse { numbers })
+            })
+            .await
+    }
+
+    /// Returns a job's state. Just after an apply, the leader has not stored one yet.
+    pub(crate) fn job_state(self, key: &JobKey) -> Result<JobState, Error> {
+        let object = self.control.raw_row(&OBJECTS.key(ObjectKey::new(
+            Kind::Containers,
+            &key.group,
+            &key.name,
+        )))?;
+        let object = object.map(|kv| self.control.decode(&kv)).transpose()?;
+        match object.map(|it| it.definition.spec) {
+            Some(Spec::Containers(spec, _))
+                if smr_jobs::schedule_of(&key.name, &spec, &key.job).is_some() =>
+            {
+                Ok(self.control.row(&job_state_key(key))?.unwrap_or_default())
+            }
+            _ => Err(Error::NoJob { key: key.clone() }),
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Decodes an apply from the control API's body and query.
+
+use smr_model::{DirectoryMount, Kind, ObjectKey};
+use smr_planning::{ApplyRequest, ComposeInput, Home, OrphanPolicy};
+use smr_wire::ApplyQuery;
+
+use crate::{Error, images::builds, objects::documents::Documents};
+
+/// Splits a parameter that is a list separated by commas.
+pub(crate) fn split_list(list: &str) -> impl Iterator<Item = String> {
+    list.split(',').filter(|item| !item.is_empty()).map(str::to_owned)
+}
+
+/// Decodes the request of the control API: YAML or JSON documents, and the query.
+///
+/// # Errors
+/// All errors of the documents, or an invalid parameter.
+pub fn decode_apply(body: &str, source: &str, query: &ApplyQuery) -> Result<ApplyRequest, Error> {
+    let Documents { definitions, warnings } = Documents::read(body, source)?;
+
+    let mut request = with_query(ApplyRequest::parsed(definitions, warnings), query)?;
+    request.compose.directories = DirectoryMount::from_comments(body);
+    Ok(request)
+}
+
+/// Sets what the query of the control API says.
+///
+/// # Errors
+/// An invalid parameter.
+pub fn with_query(request: ApplyRequest, query: &ApplyQuery) -> Result<ApplyRequest, Error> {
+    let is_commit =
+        query.commit.len() <= 64 && query.commit.bytes().all(|it| it.is_ascii_hexdigit());
+    if !is_commit {
+        let allowed = "the hexadecimal id of a Git commit".to_owned();
+        return Err(Error::Parameter { name: "commit", value: query.commit.clone(), allowed });
+    }
+
+    let services = split_list(&query.compose_services).filter_map(|service| {
+        let (group, name) = service.split_once('/')?;
+        Some(ObjectKey::new(Kind::Containers, group, name))
+    });
+    let compose = ComposeInput {
+        projects: split_list(&query.projects).collect(),
+        is_whole_project: query.project,
+        services: services.collect(),
+        inactive: split_list(&query.inactive).collect(),
+        builds: builds::parse(&query.builds)?,
+        ..ComposeInput::default()
+    };
+
+    Ok(ApplyRequest {
+        compose,
+        orphans: if query.remove_orphans { OrphanPolicy::Remove } else { OrphanPolicy::Report },
+        home: Home::Applied { here: query.here, mounts_here: query.mounts_here },
+        commit: query.commit.clone(),
+        dry_run: query.dry_run,
+        // A preview also precedes the build of an image that no registry has.
+        ignores_pull_failures: query.ignore_pull_failures || query.dry_run,
+        is_from_files: true,
+        ..request
+    })
+}

@@ -1,0 +1,233 @@
+//! Answers a wait with the verdicts that the leader has stored.
+
+pub(crate) mod removals;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use smr_keyspace::{RELEASES, VERDICTS, service_object};
+use smr_model::{
+    ObjectKey, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState, ReplicaStatus, Spec,
+};
+use smr_planning::DecryptedObject;
+use smr_wire::{ReleaseOutcome, ServiceVerdict, VerdictList, VerdictRequest};
+
+use crate::{Error, Reflector, ReleasesHandle};
+
+/// How long a request waits for a new verdict. Other changes are noticed by asking again.
+const MAX_DELAY: Duration = Duration::from_millis(250);
+
+/// The maximum number of services, replicas and releases in a request.
+const MAX_TARGETS: usize = 20_000;
+
+impl ReleasesHandle<'_> {
+    /// Returns how far the generations, replicas and releases of a wait have got.
+    pub async fn verdicts(self, request: &VerdictRequest) -> Result<VerdictList, Error> {
+        let count = request.services.len()
+            + request.replicas.len()
+            + request.releases.len()
+            + request.removals.len();
+        if count > MAX_TARGETS {
+            let allowed =
+                format!("at most {MAX_TARGETS} services, replicas, releases and removals");
+            return Err(Error::Parameter { name: "services", value: count.to_string(), allowed });
+        }
+
+        if let Some(after) = request.after {
+            let mut changes = Reflector::since(
+                self.control.store(),
+                VERDICTS.range(),
+                after.min(self.control.revision()),
+            );
+            let _ = tokio::time::timeout(MAX_DELAY, changes.next()).await;
+        }
+        self.control.barrier().await?;
+
+        let mut list = VerdictList {
+            revision: self.control.revision(),
+            is_judged: true,
+            leftovers: self.leftovers(&request.removals).await?,
+            ..VerdictList::default()
+        };
+
+        // Until the leader has seen a release, its verdicts are about the previous attempt.
+        let mut unseen = BTreeSet::new();
+        // Each release, service and replica is read once, however often the request names it.
+        let awaited: BTreeSet<_> =
+            request.releases.iter().map(|it| (&it.group, it.number)).collect();
+        for group in awaited.iter().map(|(group, _)| *group).collect::<BTreeSet<_>>() {
+            let Some(release) = self.control.row(&RELEASES.key(group))? else { continue };
+            if !release.is_started {
+                unseen.insert(group);
+            }
+            if awaited.contains(&(group, release.number)) {
+                list.orphans.extend(release.orphans.into_iter().map(|orphan| orphan.key));
+            }
+        }
+
+        let services: BTreeMap<_, _> = request.services.iter().map(|it| (&it.key, it)).collect();
+        for awaited in services.into_values() {
+            let mut verdict = self.service_verdict(&awaited.key, awaited.generation)?;
+            match verdict.status.state {
+                ReleaseState::Removed if awaited.is_required => {
+                    verdict.status = ReleaseStatus::new(
+                        ReleaseState::Superseded,
+                        "it was removed during this apply",
+                    );
+                }
+                ReleaseState::Removed => {}
+                _ if unseen.contains(&awaited.key.group) => {
+                    verdict.status = ReleaseStatus::default()
+                }
+                _ => {}
+            }
+            list.items.push(verdict);
+        }
+
+        let mut replicas = BTreeMap::<_, Vec<_>>::new();
+        let mut seen = BTreeSet::new();
+        for replica in request.replicas.iter().filter(|replica| seen.insert(*replica)) {
+            replicas.entry(replica.object()).or_default().push(replica);
+        }
+        for (key, replicas) in replicas {
+            list.items.extend(self.replica_verdicts(&key, &replicas)?);
+        }
+        Ok(list)
+    }
+
+    /// Returns the services whose current generation has failed or is paused, from the local copy.
+    pub fn stopped_releases(self) -> Result<BTreeMap<ObjectKey, ReleaseStatus>, Error> {
+        let has_stopped = |status: &ReleaseStatus| {
+            matches!(status.state, ReleaseState::Failed | ReleaseState::Paused)
+        };
+        let rows = self.control.scan(VERDICTS.query())?.kvs;
+        let mut stopped = BTreeMap::new();
+
+        for (service, verdict, _) in VERDICTS.readable(&rows).filter(|it| has_stopped(&it.1.status))
+        {
+            // The verdict on a replaced generation stays until the next one has any.
+            let key = service_object(service);
+            let object = self.control.stored_object(&key).ok().flatten();
+
+            if object.is_some_and(|it| it.uid == verdict.uid && it.generation == verdict.generation)
+            {
+                stopped.insert(key, verdict.status);
+            }
+        }
+        Ok(stopped)
+    }
+
+    /// Judges the release that began with `generation`, or with 0 the current one.
+    fn service_verdict(self, key: &ObjectKey, generation: u64) -> Result<ServiceVerdict, Error> {
+        let stored =
+            self.control.stored_object(key)?.filter(|object| object.generation >= generation);
+        let Some(object) = stored else { return Ok(removed(key)) };
+        let rollout = self.control.planner().stored_rollout(key)?.map(|(rollout, _)| rollout);
+
+        let is_replaced = (1..object.generation).contains(&generation);
+        let is_own = |rollout: &&smr_model::Rollout| is_replaced && rollout.to >= generation;
+        let status = match rollout.as_ref().filter(is_own) {
+            Some(rollout) if rollout.stopped_as() == Some(ReleaseState::RolledBack) => {
+                ReleaseStatus::new(ReleaseState::RolledBack, &rollout.message)
+            }
+            _ if is_replaced && self.was_overtaken(key, generation)? => {
+                let message = format!(
+                    "generation {} has replaced generation {generation} before that was ready",
+                    object.generation
+                );
+                ReleaseStatus::new(ReleaseState::Superseded, message)
+            }
+            _ => self.current_verdict(&object)?,
+        };
+
+        let rollout = rollout.map(|rollout| rollout.state);
+        Ok(ServiceVerdict { rollout, ..verdict_of(&object, status) })
+    }
+
+    /// The leader needs a moment to judge a change, so "ready" counts only while the replicas are.
+    pub(crate) fn current_verdict(self, object: &DecryptedObject) -> Result<ReleaseStatus, Error> {
+        let status = self.control.planner().generation_status(object)?.unwrap_or_default().status;
+        if !status.state.is_up() {
+            return Ok(status);
+        }
+
+        let key = object.key();
+        let (_, replicas) =
+            self.control.replicas().replica_views(Some(&key.group), Some(&key.name))?;
+        let mut wanted = replicas.iter().filter(|replica| replica.assignment.is_some());
+        let is_up =
+            wanted.all(|it| it.status.is_up() || it.status.state == ReplicaState::ReadinessReady);
+
+        Ok(if is_up { status } else { ReleaseStatus::default() })
+    }
+
+    /// Returns whether another release replaced that of `generation` before it was ready. A scale
+    /// or a restart continues a release.
+    fn was_overtaken(self, key: &ObjectKey, generation: u64) -> Result<bool, Error> {
+        let history = self.control.objects().history_entries(key)?;
+        let mut earlier = history.split_inclusive(|entry| !entry.continues).skip(1);
+        let own = earlier.find(|release| release.iter().any(|it| it.generation == generation));
+
+        Ok(own.is_some_and(|release| {
+            let mut since = release.iter().filter(|entry| entry.generation >= generation);
+            since.all(|entry| entry.outcome.is_some_and(|it| it != ReleaseOutcome::Completed))
+        }))
+    }
+
+    /// Judges replicas of one service at whichever generation they have, as after a restart or a restore.
+    fn replica_verdicts(
+        self,
+        key: &ObjectKey,
+        replicas: &[&ReplicaKey],
+    ) -> Result<Vec<ServiceVerdict>, Error> {
+        let Some(object) = self.control.stored_object(key)? else {
+            return Ok(vec![removed(key); replicas.len()]);
+        };
+
+        let (_, views) =
+            self.control.replicas().replica_views(Some(&key.group), Some(&key.name))?;
+        let statuses: BTreeMap<_, _> =
+            views.iter().map(|view| (&view.status.key, &view.status)).collect();
+
+        let verdict = |replica: &&ReplicaKey| match statuses.get(replica) {
+            Some(status) => ServiceVerdict {
+                restarts: status.restarts,
+                ..verdict_of(&object, judge_replica(status))
+            },
+            None => verdict_of(&object, ReleaseStatus::default()),
+        };
+        Ok(replicas.iter().map(verdict).collect())
+    }
+}
+
+fn judge_replica(status: &ReplicaStatus) -> ReleaseStatus {
+    if status.has_failed() {
+        let message = status.reason.as_ref().map(|reason| reason.message.clone());
+        ReleaseStatus::new(ReleaseState::Failed, message.unwrap_or_default())
+    } else if !status.is_up() {
+        ReleaseState::Progressing.into()
+    } else if status.state.is_inactive() {
+        ReleaseState::Ready.into()
+    } else {
+        ReleaseState::Monitoring.into()
+    }
+}
+
+fn removed(key: &ObjectKey) -> ServiceVerdict {
+    let status = ReleaseState::Removed.into();
+    ServiceVerdict { key: key.clone(), status, rollout: None, monitor_millis: None, restarts: 0 }
+}
+
+fn verdict_of(object: &DecryptedObject, status: ReleaseStatus) -> ServiceVerdict {
+    let monitor = match &object.definition.spec {
+        Spec::Containers(spec, _) if spec.readiness.is_empty() => {
+            Some(spec.update.clone().unwrap_or_default().monitor_time())
+        }
+        _ => None,
+    };
+    let monitor_millis = monitor.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+
+    ServiceVerdict { key: object.key(), status, rollout: None, monitor_millis, restarts: 0 }
+}

@@ -1,0 +1,659 @@
+//! Plans the objects of an apply: compares them with the stored ones, checks ownership, and builds
+//! their writes.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::OnceLock,
+};
+
+use smr_keyspace::OBJECTS;
+use smr_model::{Definition, Event, Kind, ObjectKey, Owner, is_scale_only};
+use smr_state::KeyValue;
+use smr_wire::{ApplyAction, ApplyResult, FieldChange, Warning};
+
+use crate::{
+    Actor, ApplyRequest, DecryptedObject, Error, Home, MAX_STEP_BYTES, Planner, Precondition,
+    Replacement, Resolved, Step,
+    apply::{
+        container_name,
+        engine_name::engine_name,
+        origin::{self, Origin},
+    },
+    checks::{
+        host_conflicts::ConflictCheck,
+        owners::{check_owner, revert_warning},
+    },
+    diff,
+    images::{self, digests},
+    is_looked_up,
+    lookups::{
+        impact::{LookupChange, LookupImpact},
+        retention::Referenced,
+    },
+    step::merge_linked,
+    stored::{inputs::Versions, record::unmask},
+    to_value,
+};
+
+/// Maximum attempts for a request that conflicts with concurrent writes. Applies and deletes do not
+/// use [`Planner::update`]: they span transactions, and each attempt resumes where the last stopped.
+pub const MAX_ATTEMPTS: usize = 16;
+
+/// The context of a request being planned.
+struct Request<'a> {
+    /// Number of definitions in the request. Higher indexes are objects affected through lookups.
+    asked: usize,
+    apply: &'a ApplyRequest,
+    actor: &'a Actor,
+    names: BTreeMap<(Kind, String), ObjectKey>,
+    /// Resolved image digests and platforms.
+    digests: &'a BTreeMap<ObjectKey, Resolved>,
+    /// The versions that kept generations refer to, loaded on first use.
+    referenced: OnceLock<Referenced>,
+    /// The looked-up objects of this request that exist or once existed.
+    changed: BTreeMap<ObjectKey, LookupChange>,
+    /// Objects that look them up.
+    affected: BTreeMap<ObjectKey, LookupImpact>,
+    /// Unfinished steps and their services, which start again.
+    repeated: BTreeSet<ObjectKey>,
+    conflicts: ConflictCheck,
+    /// Member names, loaded on first use.
+    nodes: OnceLock<std::sync::Arc<BTreeMap<u64, String>>>,
+}
+
+/// A desired definition together with the stored object.
+pub(crate) struct Comparison {
+    kv: Option<KeyValue>,
+    stored: Option<DecryptedObject>,
+    /// Last version of a deleted looked-up object that is being recreated.
+    former: Option<DecryptedObject>,
+    pub(crate) wanted: Definition,
+}
+
+impl Comparison {
+    fn replacement(&self) -> Replacement<'_> {
+        Replacement { wanted: &self.wanted, stored: self.stored.as_ref().map(|it| &it.definition) }
+    }
+}
+
+/// Planned results, by index in the request.
+type Planned = Vec<(usize, ApplyResult)>;
+
+/// The planned objects of an apply.
+pub(crate) struct ObjectPlan {
+    pub(crate) steps: Vec<Step>,
+    /// One for each definition, and for each other object that looks up a changed one.
+    pub(crate) results: Planned,
+    /// Warnings for the user, for example about changing owned objects.
+    pub(crate) warnings: Vec<Warning>,
+    /// Other objects that lose a published port on some nodes.
+    pub(crate) displaced: Vec<ObjectKey>,
+    /// The objects that look up a changed one.
+    pub(crate) affected: BTreeSet<ObjectKey>,
+}
+
+impl Planner<'_> {
+    /// Plans the definitions, except those that are `stored` already. Objects that look up a changed
+    /// secret, configuration or resource get their next generation too, unless they are `leaving`.
+    pub(crate) fn plan_objects(
+        &self,
+        apply: &ApplyRequest,
+        definitions: &[Definition],
+        digests: &BTreeMap<ObjectKey, Resolved>,
+        stored: &BTreeMap<ObjectKey, ApplyResult>,
+        leaving: &BTreeSet<ObjectKey>,
+        actor: &Actor,
+    ) -> Result<ObjectPlan, Error> {
+        container_name::check_distinct(definitions)?;
+        self.check_new_fields(definitions)?;
+        self.check_second_project(apply, definitions, leaving)?;
+        let mut volume_warnings = self.admit_volumes(apply, definitions)?;
+        volume_warnings.extend(self.replaced_mount_warnings(definitions)?);
+        let names = self.engine_names(definitions)?;
+        let conflicts = self.conflict_check(definitions)?;
+
+        let comparisons = self.compare_all(apply, definitions, stored)?;
+        let replacements: Vec<_> = comparisons.iter().map(|(_, it)| it.replacement()).collect();
+        crate::checks::socket_roles::check_socket_roles(&replacements, actor)?;
+        for Replacement { wanted, stored } in &replacements {
+            self.check_volume_change(wanted, *stored)?;
+        }
+        self.refuse_new_hazards(&replacements)?;
+
+        let mut admission = self.admit_ingress_without(&replacements, leaving)?;
+        let as_written: Vec<_> = comparisons
+            .iter()
+            .map(|(index, it)| (&definitions[*index], it.replacement()))
+            .collect();
+        self.refuse_taken_ports(&admission, &as_written, apply)?;
+        if let Some(claim) = apply.route_claim() {
+            admission.claim_ports(&replacements, claim)?;
+        }
+
+        // An orphan serves until its successor is ready, and must not get the successor's files.
+        let changed = changed_lookups(&comparisons);
+        let mut affected = self.affected_by(&changed)?;
+        for (key, impact) in &mut affected {
+            impact.is_deferred |= apply.deferred_users.contains(key);
+            if impact.is_deferred || leaving.contains(key) {
+                impact.keep_generation();
+            }
+        }
+
+        let mut request = Request {
+            asked: definitions.len(),
+            apply,
+            actor,
+            names,
+            digests,
+            referenced: OnceLock::new(),
+            changed,
+            affected,
+            repeated: self.repeated_releases(&replacements, apply.home != Home::Kept)?,
+            conflicts,
+            nodes: OnceLock::new(),
+        };
+        let (mut results, steps) = self.plan_all(&comparisons, &request)?;
+
+        let steps = if let Some(mut steps) = merge_linked(steps) {
+            admission.guard_and_order(&mut steps);
+            steps
+        } else {
+            request.pin_new_versions();
+            let mut steps;
+            (results, steps) = self.plan_all(&comparisons, &request)?;
+            admission.guard(&mut steps);
+            order_pins_first(steps)
+        };
+
+        let mut warnings = self.change_warnings(&comparisons, &results, &request)?;
+        warnings.extend(admission.warnings);
+        for (index, result) in results.iter().filter(|(index, _)| *index < definitions.len()) {
+            let is_service = apply.is_compose_service(&result.key);
+            warnings.extend(self.endpoint_warning(
+                &definitions[*index],
+                result.action,
+                is_service,
+            )?);
+        }
+        warnings.extend(volume_warnings);
+
+        let affected = request.affected.into_keys().collect();
+        Ok(ObjectPlan { steps, results, warnings, displaced: admission.displaced, affected })
+    }
+
+    /// Loads the stored object of each definition, and checks the preconditions.
+    fn compare_all(
+        &self,
+        apply: &ApplyRequest,
+        definitions: &[Definition],
+        stored: &BTreeMap<ObjectKey, ApplyResult>,
+    ) -> Result<Vec<(usize, Comparison)>, Error> {
+        let mut comparisons = Vec::new();
+
+        for (index, definition) in definitions.iter().enumerate() {
+            let key = definition.key();
+            if stored.contains_key(&key) {
+                continue;
+            }
+
+            let comparison = self.load_stored(definition, apply.owner.as_ref())?;
+            let revision = comparison.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+            let is_violated = |precondition: &Precondition| matches!(precondition, Precondition::Revision(it, expected) if *it == key && *expected != revision);
+            if apply.preconditions.iter().any(is_violated) {
+                return Err(Error::Contended { key: key.to_string() });
+            }
+            comparisons.push((index, comparison));
+        }
+        Ok(comparisons)
+    }
+
+    /// Warns of changes that an owner will revert, and of objects that stay on another node.
+    fn change_warnings(
+        &self,
+        comparisons: &[(usize, Comparison)],
+        results: &Planned,
+        request: &Request<'_>,
+    ) -> Result<Vec<Warning>, Error> {
+        let mut warnings = Vec::new();
+
+        for ((_, comparison), (_, result)) in comparisons.iter().zip(results) {
+            if result.action == ApplyAction::Unchanged {
+                continue;
+            }
+            if let (None, Some(owner)) = (&request.apply.owner, &comparison.wanted.meta.owner) {
+                warnings.push(revert_warning(&result.key, owner));
+            }
+            if let Some(Origin::StaysOn(node)) = self.origin(comparison, request)? {
+                let nodes = self.names_of_nodes(request)?;
+                warnings.push(origin::stays_warning(&result.key, node, nodes));
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// Returns the owner of an object, unless that owner no longer exists.
+    pub(crate) fn existing_owner(&self, stored: &DecryptedObject) -> Result<Option<Owner>, Error> {
+        let Some(owner) = &stored.definition.meta.owner else { return Ok(None) };
+        let key = ObjectKey::new(owner.kind, &owner.group, &owner.name);
+        Ok(self.has_row(&OBJECTS.key(key))?.then(|| owner.clone()))
+    }
+
+    /// Returns a definition as an apply by `owner` would store it.
+    pub fn normalized(
+        &self,
+        definition: &Definition,
+        owner: Option<&Owner>,
+    ) -> Result<Definition, Error> {
+        Ok(self.load_stored(definition, owner)?.wanted)
+    }
+
+    /// Loads the stored object for a definition, checks ownership, and replaces masks with the
+    /// stored values.
+    fn load_stored(
+        &self,
+        definition: &Definition,
+        owner: Option<&Owner>,
+    ) -> Result<Comparison, Error> {
+        let key = definition.key();
+        let path = OBJECTS.key(&key);
+        let kv = self.raw_row(&path)?;
+        let stored = kv.as_ref().map(|kv| self.decode(kv)).transpose()?;
+        let live_owner =
+            stored.as_ref().map(|stored| self.existing_owner(stored)).transpose()?.flatten();
+        check_owner(&key, live_owner.as_ref(), owner)?;
+        let mut wanted = definition.clone();
+        if owner.is_none() {
+            wanted.meta.owner = live_owner;
+        }
+        if key.kind.is_confidential() || wanted.is_masked() {
+            let mut value = to_value(&wanted);
+            let old = stored.as_ref().map(|stored| to_value(&stored.definition));
+            if let Some(path) = unmask(&mut value, old.as_ref(), key.kind) {
+                let hint = "provide the actual value; there is no stored value to keep";
+                return Err(Error::invalid(
+                    &key,
+                    path,
+                    "`******` is a placeholder for a masked value",
+                    hint,
+                ));
+            }
+            wanted = serde_json::from_value(value)
+                .map_err(|source| Error::Damaged { key: path.into(), source })?;
+        }
+        self.normalize(&mut wanted, stored.as_ref().map(|it| &it.definition))?;
+        let is_new = stored.is_none() && is_looked_up(key.kind);
+        let deleted = if is_new { self.last_version(&key)? } else { None };
+        Ok(Comparison { kv, stored, former: deleted, wanted })
+    }
+
+    /// Plans all definitions and the objects they affect. Results are indexed by position in the
+    /// request; affected objects are numbered after them.
+    fn plan_all(
+        &self,
+        comparisons: &[(usize, Comparison)],
+        request: &Request<'_>,
+    ) -> Result<(Planned, Vec<Step>), Error> {
+        let count = request.asked;
+        let (mut planned, mut steps) = (Vec::new(), Vec::new());
+        for (index, it) in comparisons {
+            let (result, step) = self.plan_one(*index, it, request)?;
+            planned.push((*index, result));
+            steps.extend(step);
+        }
+        let requested: BTreeSet<ObjectKey> =
+            comparisons.iter().map(|(_, it)| it.wanted.key()).collect();
+        let others: BTreeSet<_> = request.affected.keys().chain(&request.repeated).collect();
+        let others = others.into_iter().filter(|key| !requested.contains(key));
+        for (index, key) in others.enumerate() {
+            let Some(kv) = self.raw_row(&OBJECTS.key(key))? else { continue };
+            let stored = self.decode(&kv)?;
+            let wanted = stored.definition.clone();
+            let it = Comparison { kv: Some(kv), stored: Some(stored), former: None, wanted };
+            let (result, step) = self.plan_one(count + index, &it, request)?;
+            if result.action != ApplyAction::Unchanged {
+                planned.push((count + index, result));
+            }
+            steps.extend(step);
+        }
+        Ok((planned, steps))
+    }
+
+    /// The node that a stored object counts as applied at after this apply.
+    fn origin(&self, it: &Comparison, request: &Request<'_>) -> Result<Option<Origin>, Error> {
+        let (Some(stored), Home::Applied { here, .. }) = (&it.stored, request.apply.home) else {
+            return Ok(None);
+        };
+        if stored.home == self.node_id {
+            return Ok(Some(Origin::Here));
+        }
+        let nodes = self.names_of_nodes(request)?;
+        Ok(Some(Origin::decide(&it.wanted, stored.home, here, self.node_id, nodes)))
+    }
+
+    fn names_of_nodes<'r>(
+        &self,
+        request: &'r Request<'_>,
+    ) -> Result<&'r BTreeMap<u64, String>, Error> {
+        Ok(get_or_try_init(&request.nodes, || self.shared_node_names())?)
+    }
+
+    /// Plans one definition.
+    fn plan_one(
+        &self,
+        index: usize,
+        it: &Comparison,
+        request: &Request<'_>,
+    ) -> Result<(ApplyResult, Option<Step>), Error> {
+        let Comparison { kv, stored, former: deleted, wanted } = it;
+        let key = wanted.key();
+        let impact = request.affected.get(&key);
+        let resolved = request.digests.get(&key);
+        let mut result = ApplyResult {
+            key: key.clone(),
+            action: ApplyAction::Created,
+            generation: deleted.as_ref().map_or(1, |deleted| deleted.generation + 1),
+            changes: Vec::new(),
+        };
+        let Some(stored) = stored else {
+            if let Some(other) = engine_name(&key).and_then(|name| request.names.get(&name))
+                && *other != key
+            {
+                return Err(Error::NameTaken {
+                    key: Box::new(key),
+                    other: Box::new(other.clone()),
+                });
+            }
+            self.check_overlay_network(wanted)?;
+            request.conflicts.check(wanted, None)?;
+            let mut object = self.new_object(wanted, result.generation, request.actor);
+            object.inputs.learn(resolved.unwrap_or(&Resolved::default()));
+            let event = self.event("applied", key, "applied", request.actor);
+            let step = self.build_step(index, &object, None, Some(event), request)?;
+            return Ok((result, Some(step)));
+        };
+        // An object with another Docker id is another object, which a create must not overwrite.
+        let id = |it: &'_ Definition| {
+            it.meta.annotations.get(smr_model::annotations::DOCKER_ID).cloned()
+        };
+        if id(wanted).is_some() && id(wanted) != id(&stored.definition) {
+            return Err(Error::NameTaken { key: Box::new(key.clone()), other: Box::new(key) });
+        }
+        let is_equal = stored.definition == *wanted;
+        result.generation = stored.generation;
+        let new_images = resolved.map(|it| images::changes(&stored.inputs.images, &it.digests));
+        let new_images = new_images.unwrap_or_default();
+        let is_requested = index < request.asked;
+        let origin = if is_requested { self.origin(it, request)? } else { None };
+        let is_repeated = request.repeated.contains(&key);
+        let renews = is_repeated
+            || impact.is_some_and(|impact| impact.needs_generation)
+            || (is_requested && !stored.inputs.deferred.is_empty())
+            || origin == Some(Origin::MovesHere)
+            || (!new_images.is_empty() && !self.runs_already(stored, &new_images)?);
+        if is_equal && !renews {
+            result.action = ApplyAction::Unchanged;
+            let Some(inputs) = stored.inputs.updated_in_place(impact, resolved) else {
+                return Ok((result, None));
+            };
+            // Update only the generation inputs, without a new generation: either only replicas on previous
+            // generations use the changed lookup, all replicas already run the resolved image, or only its
+            // platforms are new.
+            let object = DecryptedObject { inputs, ..stored.clone() };
+            let step = self.build_step(index, &object, kv.as_ref(), None, request)?;
+            return Ok((result, Some(step)));
+        }
+        result.action = ApplyAction::Updated;
+        result.generation += 1;
+        result.changes = diff::changes(&stored.definition, wanted);
+        if let Some(impact) = impact {
+            result.changes.extend(impact.changes(&request.changed));
+        }
+        let deferred = stored.inputs.deferred.iter().filter_map(|path| OBJECTS.parse(path));
+        result.changes.extend(deferred.map(|key| FieldChange {
+            op: "replace".to_owned(),
+            path: key.to_string(),
+            old: None,
+            new: None,
+        }));
+        result.changes.extend(new_images);
+        if let (Some(origin), Home::Applied { mounts_here, .. }) = (origin, request.apply.home) {
+            let nodes = self.names_of_nodes(request)?;
+            origin.check(wanted, mounts_here, nodes)?;
+            if origin == Origin::MovesHere {
+                let name = |node| nodes.get(&node).map(|name| name.as_str().into());
+                let (old, new) = (name(stored.home), name(self.node_id));
+                result.changes.push(FieldChange {
+                    op: "replace".to_owned(),
+                    path: "node".to_owned(),
+                    old,
+                    new,
+                });
+            }
+        }
+        let mut verb = if is_repeated { "repeated" } else { "changed" }.to_owned();
+        if is_equal && !is_repeated {
+            let names: Vec<&str> = result.changes.iter().map(|it| it.path.as_str()).collect();
+            verb = format!("{} changed", names.join(", "));
+        }
+        if !is_equal {
+            self.check_overlay_network(wanted)?;
+            request.conflicts.check(wanted, Some(&stored.definition))?;
+        }
+        let kept_pins = match request.apply.route_claim() {
+            Some(_) => self.pins_after_edit(stored, wanted)?,
+            None => Versions::new(),
+        };
+        let mut object = DecryptedObject {
+            definition: wanted.clone(),
+            generation: result.generation,
+            updated: self.now,
+            home: match origin {
+                Some(Origin::MovesHere) => self.node_id,
+                Some(Origin::Here) if !is_equal => self.node_id,
+                _ => stored.home,
+            },
+            updated_by: request.actor.name.clone(),
+            inputs: stored.inputs.next(
+                result.generation,
+                (&stored.definition, wanted),
+                kept_pins,
+                impact,
+                resolved,
+            ),
+            ..stored.clone()
+        };
+        if is_repeated {
+            object.inputs.repeat(
+                result.generation,
+                &stored.inputs,
+                is_equal || is_scale_only(&stored.definition, wanted),
+            );
+        }
+        let mut event = self.event("changed", key, &verb, request.actor);
+        if !is_equal && wanted.kind() == Kind::Containers {
+            event.message += &format!(": {}", crate::summary(stored, &object));
+        }
+        let step = self.build_step(index, &object, kv.as_ref(), Some(event), request)?;
+        Ok((result, Some(step)))
+    }
+
+    /// Returns whether all replicas already run the resolved images, for which no digest was stored
+    /// yet.
+    fn runs_already(&self, stored: &DecryptedObject, found: &[FieldChange]) -> Result<bool, Error> {
+        let key = stored.key();
+        let (_, replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
+        let main = digests::images(&stored.definition).into_iter().next().unwrap_or_default();
+        let runs = |it: &FieldChange| {
+            let digest = it.new.as_ref().and_then(serde_json::Value::as_str);
+            it.old.is_none()
+                && it.path == format!("image {main}")
+                && replicas.iter().all(|it| Some(it.status.image_digest.as_str()) == digest)
+        };
+        Ok(!replicas.is_empty() && found.iter().all(runs))
+    }
+
+    /// Creates the record of a new object.
+    fn new_object(
+        &self,
+        definition: &Definition,
+        generation: u64,
+        actor: &Actor,
+    ) -> DecryptedObject {
+        let now = self.now;
+        let seed = format!("{} {}", OBJECTS.path(definition.key()), now.as_nanosecond());
+        let mut uid = self.cipher.fingerprint("uid", seed.as_bytes());
+        uid.truncate(32);
+        DecryptedObject {
+            definition: definition.clone(),
+            uid,
+            generation,
+            revision: 0,
+            created: now,
+            updated: now,
+            home: self.node_id,
+            updated_by: actor.name.clone(),
+            inputs: crate::GenerationInputs::default(),
+            lineage: Default::default(),
+            start: Default::default(),
+            is_outline: false,
+        }
+    }
+
+    /// Builds the step that replaces `before` with `object`, including lookup versions, virtual
+    /// addresses and the name reservation.
+    fn build_step(
+        &self,
+        index: usize,
+        object: &DecryptedObject,
+        before: Option<&KeyValue>,
+        event: Option<Event>,
+        request: &Request<'_>,
+    ) -> Result<Step, Error> {
+        let key = object.key();
+        let mut step = self.write_step(object, before, event)?;
+        step.indexes.push(index);
+        let path = OBJECTS.key(&key);
+        if let Some(changed) = request.changed.get(&key) {
+            if let Some(before) = before {
+                let referenced = get_or_try_init(&request.referenced, || self.referenced(&[]))?;
+                step.add(self.version_ops(&key, before, changed.from, referenced)?);
+            }
+            step.links.insert(key.clone());
+        }
+        if let Some(impact) = request.affected.get(&key) {
+            step.links.extend(impact.old_versions.keys().filter_map(|path| OBJECTS.parse(path)));
+        }
+        if step.bytes > MAX_STEP_BYTES {
+            return Err(Error::TooLarge {
+                key: key.to_string(),
+                bytes: step.bytes,
+                limit: MAX_STEP_BYTES,
+            });
+        }
+        let is_service = request.apply.is_compose_service(&key);
+        self.decide_endpoint(&object.definition, before.is_none(), is_service, &mut step)?;
+        let compare = self.reserve_engine_name(&key, &path, &mut step.ops)?;
+        step.compares.extend(compare);
+        Ok(step)
+    }
+
+    /// Returns the next generation of an object with another definition. It keeps the image digests.
+    pub fn edited(
+        &self,
+        stored: &DecryptedObject,
+        definition: &Definition,
+    ) -> Result<DecryptedObject, Error> {
+        let generation = stored.generation + 1;
+        let pins = self.pins_after_edit(stored, definition)?;
+        let inputs =
+            stored.inputs.next(generation, (&stored.definition, definition), pins, None, None);
+        Ok(DecryptedObject { definition: definition.clone(), generation, inputs, ..stored.clone() })
+    }
+
+    /// Plans the next generation of the object in the row `before`, for a change that is no apply.
+    pub fn plan_generation(
+        &self,
+        before: &KeyValue,
+        next: DecryptedObject,
+        event: Event,
+        actor: &Actor,
+    ) -> Result<Vec<Step>, Error> {
+        let stored = self.decode(before)?;
+        let change = Replacement { wanted: &next.definition, stored: Some(&stored.definition) };
+        crate::checks::socket_roles::check_socket_roles(&[change], actor)?;
+        let admission = self.admit_ingress(&[change])?;
+
+        let next = DecryptedObject { updated: self.now, updated_by: actor.name.clone(), ..next };
+        let mut steps = vec![self.write_step(&next, Some(before), Some(event))?];
+        admission.guard(&mut steps);
+        Ok(steps)
+    }
+
+    /// Builds a step that replaces `before` with `object` and updates the history.
+    pub(crate) fn write_step(
+        &self,
+        object: &DecryptedObject,
+        before: Option<&KeyValue>,
+        event: Option<Event>,
+    ) -> Result<Step, Error> {
+        let mut object = self.with_recorded_images(object, before)?;
+        let key = object.key();
+        if let Some(before) = before.filter(|_| key.kind == Kind::Containers) {
+            let before = self.decode(before)?;
+            if before.generation < object.generation {
+                object.to_mut().lineage = self.next_lineage(&before, &object)?;
+            }
+        }
+        let path = OBJECTS.key(&key);
+        let value = object.encode(self.cipher)?;
+        let mut ops = self.history_ops(&object, &value, before)?;
+        ops.push(path.put_raw(value));
+        let mut step = Step::new(&path, before.map_or(0, |kv| kv.mod_revision), ops, event);
+        self.reserve_container_name(&object.definition, before, &mut step)?;
+        Ok(step)
+    }
+}
+
+fn get_or_try_init<T>(
+    cell: &OnceLock<T>,
+    load: impl FnOnce() -> Result<T, Error>,
+) -> Result<&T, Error> {
+    match cell.get() {
+        Some(value) => Ok(value),
+        None => load().map(|value| cell.get_or_init(|| value)),
+    }
+}
+
+/// Returns the looked-up objects of a request that replace an earlier version.
+fn changed_lookups(comparisons: &[(usize, Comparison)]) -> BTreeMap<ObjectKey, LookupChange> {
+    let lookup_change = |it: &Comparison| {
+        let key = Some(it.wanted.key()).filter(|key| is_looked_up(key.kind))?;
+        let stored = it.stored.as_ref().or(it.former.as_ref())?;
+        let (before, after) = (stored.definition.clone(), Some(it.wanted.clone()));
+        Some((key, LookupChange { from: stored.generation, before, after }))
+    };
+    comparisons.iter().filter_map(|(_, it)| lookup_change(it)).collect()
+}
+
+/// Orders steps that do not fit in one transaction: first the generations that pin new versions,
+/// then the looked-up objects.
+fn order_pins_first(mut steps: Vec<Step>) -> Vec<Step> {
+    let is_looked_up = |step: &Step| step.links.iter().any(|key| step.changes(key));
+    steps.sort_by_key(is_looked_up);
+    steps
+}
+
+impl Request<'_> {
+    /// Pins the next generations to the new lookup versions, so that they wait until those are
+    /// stored.
+    fn pin_new_versions(&mut self) {
+        let changed = &self.changed;
+        for impact in self.affected.values_mut().filter(|impact| impact.needs_generation) {
+            let to =
+                |key: &ObjectKey| changed.get(key).filter(|it| it.differs()).map(|it| it.from + 1);
+            let pin = |path: &String| Some((path.clone(), to(&OBJECTS.parse(path)?)?));
+            impact.pins = impact.old_versions.keys().filter_map(pin).collect();
+        }
+    }
+}

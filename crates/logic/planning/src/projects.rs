@@ -1,0 +1,31 @@
+//! The names and object lists of Compose projects.
+//!
+//! An apply sees only what is still in the file, so a service removed from a Compose file would
+//! keep running unnoticed. Each apply of a project therefore stores its list of objects for the
+//! next one to compare against.
+
+pub(crate) mod data;
+pub(crate) mod left_data;
+pub(crate) mod membership;
+pub(crate) mod names;
+pub(crate) mod pre_start;
+pub(crate) mod releases;
+pub(crate) mod take_overs;
+
+use smr_keyspace::{PROJECT_NAMES, PROJECTS, ProjectName};
+
+use crate::{Error, Planner};
+
+impl Planner<'_> {
+    /// Returns the Compose project that has a group, however it was deployed; it has no objects if there is none.
+    /// An object that was removed stays listed until the next apply.
+    pub fn project(&self, group: &str) -> Result<ProjectName, Error> {
+        let mut project = self.row(&PROJECT_NAMES.key(group))?.unwrap_or_default();
+        // Older versions wrote only this list.
+        project.objects.extend(self.row(&PROJECTS.key(group))?.unwrap_or_default());
+        if project.name.is_empty() {
+            group.clone_into(&mut project.name);
+        }
+        Ok(project)
+    }
+}

@@ -1,0 +1,151 @@
+//! The rows that say which objects a project has. They also put concurrent applies in order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use smr_keyspace::{DIRECTORIES, OBJECTS, PROJECT_NAMES, PROJECTS, RELEASES};
+use smr_model::{Definition, Kind, ObjectKey, Release};
+use smr_state::Compare;
+
+use crate::{ApplyRequest, Error, Planner, ProjectData, Step};
+
+/// The rows of the projects in an apply, as they were before it.
+#[derive(Default)]
+pub(crate) struct StoredProjects {
+    pub(crate) by_group: BTreeMap<String, StoredProject>,
+    /// The project whose list of objects the apply replaces, with that list.
+    listed: Option<(String, BTreeSet<ObjectKey>)>,
+    /// What fails once another apply or the leader has written one of the rows.
+    unchanged: Vec<Compare>,
+}
+
+pub(crate) struct StoredProject {
+    pub(crate) release: Option<Release>,
+}
+
+/// The writes of a project's name, objects and directories.
+pub(crate) struct Membership {
+    pub(crate) step: Step,
+    /// Whether any of them differs from what is stored.
+    pub(crate) is_change: bool,
+}
+
+impl StoredProjects {
+    /// Makes a step fail if one of the rows has changed.
+    pub(crate) fn guard(&self, step: &mut Step) {
+        step.compares.extend(self.unchanged.iter().cloned());
+    }
+
+    /// Returns the orphans that have made way for a successor.
+    pub(crate) fn displaced(&self) -> BTreeSet<&ObjectKey> {
+        let releases = self.by_group.values().filter_map(|project| project.release.as_ref());
+        let orphans = releases.flat_map(|release| &release.orphans);
+
+        orphans.filter(|orphan| orphan.is_displaced).map(|orphan| &orphan.key).collect()
+    }
+}
+
+impl Planner<'_> {
+    pub(crate) fn stored_projects(&self, request: &ApplyRequest) -> Result<StoredProjects, Error> {
+        let unchanged = self.guard_take_overs(request)?;
+        let mut projects = StoredProjects { unchanged, ..StoredProjects::default() };
+        let mut groups: BTreeSet<String> =
+            request.compose.projects.iter().map(|name| smr_model::project_group(name)).collect();
+
+        // A repository knows its objects by their owner, and needs no list.
+        let first = request.definitions.first().or(request.unchanged.first().map(|it| &**it));
+        let is_listed = request.compose.is_whole_project && request.owner.is_none();
+        if let Some(group) = first.map(|first| &first.meta.group).filter(|_| is_listed) {
+            let path = PROJECTS.key(group);
+            let (objects, seen) = self.row_with_revision(&path)?.unwrap_or_default();
+
+            projects.unchanged.push(path.unchanged(seen));
+            projects.listed = Some((group.clone(), objects));
+            // Older clients send no name.
+            if groups.is_empty() {
+                groups.insert(group.clone());
+            }
+        }
+
+        let defined: BTreeSet<&String> = (request.definitions.iter().map(|it| &it.meta.group))
+            .chain(request.unchanged.iter().map(|it| &it.meta.group))
+            .collect();
+        for group in groups.into_iter().filter(|group| defined.contains(group)) {
+            let name = PROJECT_NAMES.key(&group);
+            projects.unchanged.push(name.unchanged(self.revision_of(&name)?));
+
+            let path = RELEASES.key(&group);
+            let (release, seen) = self.row_with_revision(&path)?.unzip();
+            projects.unchanged.push(path.unchanged(seen.unwrap_or_default()));
+            projects.by_group.insert(group, StoredProject { release });
+        }
+        Ok(projects)
+    }
+
+    /// Returns the objects of a project's earlier applies that it no longer defines. Volumes are
+    /// left out, because removing them would delete their data.
+    pub(crate) fn dropped_objects(
+        &self,
+        projects: &StoredProjects,
+        defined: &BTreeSet<ObjectKey>,
+    ) -> Result<Vec<ObjectKey>, Error> {
+        let mut dropped = self.listed_objects(projects)?;
+        dropped.retain(|key| !defined.contains(key) && key.kind != Kind::Volume);
+        Ok(dropped)
+    }
+
+    /// Returns the listed objects that still exist.
+    fn listed_objects(&self, projects: &StoredProjects) -> Result<Vec<ObjectKey>, Error> {
+        let mut existing = Vec::new();
+        for key in projects.listed.iter().flat_map(|(_, objects)| objects) {
+            if self.has_row(&OBJECTS.key(key))? {
+                existing.push(key.clone());
+            }
+        }
+        Ok(existing)
+    }
+
+    /// Plans the rows of the projects, or refuses a project whose group another one has.
+    pub(crate) fn plan_membership(
+        &self,
+        request: &ApplyRequest,
+        projects: &StoredProjects,
+        all: &[&Definition],
+        data: &ProjectData,
+    ) -> Result<Membership, Error> {
+        let mut step = Step::default();
+        let mut is_change = false;
+
+        for (group, name) in self.claim_groups(&request.compose.projects, all)? {
+            let path = PROJECT_NAMES.key(&group);
+            is_change |= self.row(&path)?.as_ref() != Some(&name);
+            step.add([path.put(&name)]);
+            step.claimed_groups.push(group);
+        }
+
+        // Orphans stay on the list until they are deleted.
+        if let Some((group, before)) = &projects.listed {
+            let defined = all.iter().map(|definition| definition.key());
+            let after: BTreeSet<ObjectKey> =
+                defined.chain(self.listed_objects(projects)?).collect();
+            is_change |= after != *before;
+            step.add([PROJECTS.key(group).put(&after)]);
+        }
+
+        for (group, mounted) in &data.directories {
+            let path = DIRECTORIES.key(group);
+            let (before, seen) = self.row_with_revision(&path)?.unwrap_or_default();
+
+            // The name of a deleted volume may have gone to another directory.
+            let mut after = before.clone();
+            after.retain(|_, source| mounted.values().all(|it| it != source));
+            after.extend(mounted.clone());
+
+            if after != before {
+                is_change = true;
+                step.compares.push(path.unchanged(seen));
+                step.add([path.put(&after)]);
+            }
+        }
+        Ok(Membership { step, is_change })
+    }
+}
