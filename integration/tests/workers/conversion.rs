@@ -98,7 +98,7 @@ fn a_new_data_key_restarts_nothing_and_opens_old_backups() -> Result<()> {
     Ok(())
 }
 
-mod from_5864003 {
+mod from_7f7816c {
     use std::{sync::mpsc, thread};
 
     use smr_integration::{BackupServer, released_binary, smr_binary};
@@ -140,7 +140,7 @@ mod from_5864003 {
         let Some(mut rig) = Rig::require(3) else { return Ok(()) };
         let server = BackupServer::start(rig.add_bare_machine(9)?, &rig.address_of(9), rig.dir())?;
         BackupServer::install_restic(&rig[2])?;
-        let released = released_binary("5864003")?;
+        let released = released_binary("7f7816c")?;
         let mut cluster = Cluster::prepare_binary(&rig, &released, NO_UPSTREAM)?;
         for node in cluster.nodes() {
             node.install_private_binary(&released)?;
@@ -220,7 +220,7 @@ mod from_5864003 {
     #[test]
     fn the_conversion_outlasts_its_leaders_and_ends_the_keys_of_the_workers() -> Result<()> {
         let Some(rig) = Rig::require(5) else { return Ok(()) };
-        let released = released_binary("5864003")?;
+        let released = released_binary("7f7816c")?;
         let mut cluster = Cluster::prepare_binary(&rig, &released, NO_UPSTREAM)?;
         for node in cluster.nodes() {
             node.install_private_binary(&released)?;
