@@ -296,6 +296,7 @@ impl Planner<'_> {
         if changed.is_empty() {
             return Ok(affected);
         }
+
         let differing = || changed.iter().filter(|(_, it)| it.differs());
         // An apply without a change can only end pins, so it need not read every object.
         let objects = match differing().next() {
@@ -308,6 +309,7 @@ impl Planner<'_> {
         let after: Overrides =
             differing().map(|(key, it)| (key.clone(), it.after.clone())).collect();
         let (before, after) = (Overlay(&before, &stored), Overlay(&after, &stored));
+
         let names = self.shared_node_names()?;
         let changed_lookups = |it: &DecryptedObject, own: &Overrides, index: u32, node: u64| {
             let node = names.get(&node).map_or("", String::as_str);
@@ -320,6 +322,7 @@ impl Planner<'_> {
             let is_same = !used.is_empty() && same_containers(&rendered, &render_with(&after).0);
             if is_same { Versions::new() } else { used }
         };
+
         for object in objects.iter().filter(|it| service_of(&it.key()).is_some()) {
             let mut impact = LookupImpact::default();
             let own = if object.inputs.pins.is_empty() {
@@ -327,14 +330,8 @@ impl Planner<'_> {
             } else {
                 self.lookups_at(object)?
             };
-            // Applying a pinned object ends the pin, even if the stored object does not change.
-            for (key, pinned) in &own {
-                let Some(change) = changed.get(key) else { continue };
-                let Some(after) = &change.after else { continue };
-                if change.differs() || pinned.as_ref().is_none_or(|it| it.spec != after.spec) {
-                    impact.current.insert(OBJECTS.path(key), change.from);
-                }
-            }
+            impact.current.extend(ended_pins(&own, changed));
+
             let replicas =
                 if before.0.is_empty() { Vec::new() } else { self.assigned_replicas(object)? };
             for (index, node, generation) in replicas {
@@ -346,6 +343,7 @@ impl Planner<'_> {
                     impact.old_versions.extend(changed_lookups(&previous, &own, index, node));
                 }
             }
+
             impact.old_versions.extend(impact.current.clone());
             impact.needs_generation = !impact.current.is_empty();
             if !impact.old_versions.is_empty() {
@@ -354,4 +352,18 @@ impl Planner<'_> {
         }
         Ok(affected)
     }
+}
+
+/// Returns which of a generation's `pins` end. Applying a pinned object ends the pin, even if the
+/// stored object does not change.
+fn ended_pins(pins: &Overrides, changed: &BTreeMap<ObjectKey, LookupChange>) -> Versions {
+    let mut ended = Versions::new();
+    for (key, pinned) in pins {
+        let Some(change) = changed.get(key) else { continue };
+        let Some(after) = &change.after else { continue };
+        if change.differs() || pinned.as_ref().is_none_or(|it| it.spec != after.spec) {
+            ended.insert(OBJECTS.path(key), change.from);
+        }
+    }
+    ended
 }

@@ -63,6 +63,7 @@ impl DataHandle<'_> {
                 tx.get_raw(&OBJECTS.key(&object))?;
                 tx.get_raw(&job_state_key(key))?;
                 let mut state = self.job_state(key)?;
+
                 let mut numbers = Vec::new();
                 let verb = match action {
                     JobAction::Run if JobRun::default().decode_task(&key.job) == Task::Invalid => {
@@ -106,6 +107,7 @@ impl DataHandle<'_> {
                         "cancelled"
                     }
                 };
+
                 tx.put(&job_state_key(key), &state);
                 tx.event(self.control.event(
                     &format!("job_{verb}"),

@@ -204,9 +204,11 @@ impl ImagesHandle<'_> {
             return Ok(rebuilt);
         };
         let Spec::Containers(main, init) = &current.definition.spec else { return Ok(rebuilt) };
+
         let (_, mut replicas) =
             self.control.replicas().replica_views(Some(&key.group), Some(&key.name))?;
         replicas.retain(|it| it.is_reported && !it.status.node_down);
+
         let mut new: Vec<u64> = replicas.iter().map(|it| it.status.node_id).collect();
         let NodeImages { wanted, answers: nodes } = nodes;
         new.retain(|id| {
@@ -217,6 +219,7 @@ impl ImagesHandle<'_> {
             (id, answer.await.ok().flatten())
         };
         nodes.extend(futures_util::future::join_all(new.into_iter().map(ask)).await);
+
         let machines = self.control.planner().node_machines()?;
         let replicas = replicas.iter().filter_map(|ReplicaView { status, .. }| {
             let (node, image_id) = (status.node_id, status.container.image_id.as_str());
@@ -224,6 +227,7 @@ impl ImagesHandle<'_> {
             Some(ReplicaNode { node, arch, image_id, images })
         });
         let replicas: Vec<_> = replicas.collect();
+
         for spec in init.iter().chain([main]) {
             let (tag, inputs) = (spec.image_reference(), &current.inputs);
             let pinned = inputs.images.get(&tag);
@@ -234,6 +238,7 @@ impl ImagesHandle<'_> {
             {
                 continue;
             }
+
             let has_same_image = |it: &&DecryptedObject| {
                 images(&it.definition).contains(&tag)
                     && it.inputs.images.get(&tag) == pinned

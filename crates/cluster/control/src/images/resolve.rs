@@ -17,13 +17,13 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use smr_model::{
-    DEFAULT_PREFIX, Definition, Kind, ObjectKey, Owner, ReplicaKey, Spec, is_scale_only,
-    spec::PullPolicy,
+    DEFAULT_PREFIX, Definition, Kind, ObjectKey, Owner, ReplicaKey, Spec, full_image_name,
+    is_scale_only, spec::PullPolicy,
 };
-use smr_planning::{Resolved, images};
-use smr_reconcile::{NodeFacts, render};
+use smr_planning::{GenerationInputs, PushedImage, Resolved, images};
+use smr_reconcile::{NodeFacts, Rendered, render};
 use smr_scheduler::runs_natively;
-use smr_wire::Warning;
+use smr_wire::{BuiltImage, Warning};
 
 use crate::{
     Error, ImagesHandle, Registries, declared_platforms,
@@ -67,7 +67,7 @@ impl<'a> ImagesHandle<'a> {
         definitions: &'a [Definition],
         owner: Option<&'a Owner>,
         ask: ResolvePolicy,
-        builds: &'a [smr_wire::BuiltImage],
+        builds: &'a [BuiltImage],
         ignores_failures: bool,
     ) -> BoxFuture<'a, Result<Resolution, Error>> {
         Box::pin(async move {
@@ -85,43 +85,19 @@ impl<'a> ImagesHandle<'a> {
         definitions: &[Definition],
         owner: Option<&Owner>,
         ask: ResolvePolicy,
-        builds: &[smr_wire::BuiltImage],
+        builds: &[BuiltImage],
         ignores_failures: bool,
     ) -> Result<Resolution, Error> {
-        let registries = self.control.inner.registries.get();
+        let has_registries = self.control.inner.registries.get().is_some();
         let pushed = self.pushed_images()?;
-        let should_query = |policy: PullPolicy| match ask {
-            _ if registries.is_none() => false,
-            ResolvePolicy::Forced => policy != PullPolicy::Never,
-            ResolvePolicy::OnApply | ResolvePolicy::IfChanged => policy == PullPolicy::Always,
-        };
-        let may_need_platforms = |it: &Definition| {
-            it.kind() == Kind::Containers
-                && !is_from_docker(it)
-                && declared_platforms(it).is_empty()
-        };
         let mut machines = BTreeSet::new();
-        if registries.is_some() && definitions.iter().any(may_need_platforms) {
+        if has_registries && definitions.iter().any(may_need_platforms) {
             machines = self.node_architectures()?;
         }
-        let needs_platforms = |it: &Definition| machines.len() > 1 && may_need_platforms(it);
-        let is_for_all = |platforms: &Vec<String>| {
-            machines.iter().all(|machine| platforms.iter().any(|it| runs_natively(machine, it)))
-        };
-        let is_candidate = |definition: &&Definition| match &definition.spec {
-            Spec::Containers(spec, init) => {
-                let init = init.as_ref().is_some_and(|init| should_query(init.pull_policy));
-                let has_pushed = || !resolve_pushed(definition, None, &pushed).digests.is_empty();
-                definition.prefix == DEFAULT_PREFIX
-                    && (should_query(spec.pull_policy)
-                        || init
-                        || has_pushed()
-                        || needs_platforms(definition))
-            }
-            _ => false,
-        };
+        let rules = QueryRules { ask, has_registries, machines, builds };
+
         // A Docker client pulls before it creates a container, so the registry is not asked again.
-        let (from_docker, others): (Vec<_>, Vec<_>) =
+        let (from_docker, mut candidates): (Vec<&Definition>, Vec<&Definition>) =
             definitions.iter().partition(|it| is_from_docker(it) && ask != ResolvePolicy::Forced);
         let mut found = BTreeMap::<ObjectKey, Resolved>::new();
         for definition in
@@ -129,10 +105,12 @@ impl<'a> ImagesHandle<'a> {
         {
             found.insert(definition.key(), self.new_docker_digests(definition).await?);
         }
-        let mut candidates = others.into_iter().filter(is_candidate).peekable();
-        if candidates.peek().is_none() {
+
+        candidates.retain(|it| rules.is_candidate(it, &pushed));
+        if candidates.is_empty() {
             return Ok((found, Vec::new()));
         }
+
         let objects = self.control.objects().snapshot().await?.objects;
         let stored = objects.iter().map(|object| (object.key(), object.definition.clone()));
         let stored: BTreeMap<ObjectKey, Definition> = stored.collect();
@@ -140,12 +118,14 @@ impl<'a> ImagesHandle<'a> {
         let mut known = stored.clone();
         known.extend(definitions.iter().map(|it| (it.key(), it.clone())));
         let node = NodeFacts { name: self.control.node_name().to_owned(), is_origin: false };
+
         let mut queries = Vec::<Query>::new();
         for definition in candidates {
             let mut definition = definition.clone();
             definition.meta.owner = owner.cloned();
             // Replace masked values, including credentials, with the stored ones.
             let definition = self.control.planner().normalized(&definition, owner)?;
+
             let key = definition.key();
             let before = stored.get(&key);
             let is_new =
@@ -153,6 +133,7 @@ impl<'a> ImagesHandle<'a> {
             if ask == ResolvePolicy::IfChanged && !is_new {
                 continue;
             }
+
             let own = inputs.get(&key).copied();
             let resolved =
                 found.entry(key.clone()).or_insert(resolve_pushed(&definition, own, &pushed));
@@ -161,50 +142,9 @@ impl<'a> ImagesHandle<'a> {
             let (Ok(rendered), _) = render(&replica, &definition, &known, &node, now()) else {
                 continue;
             };
-            let init =
-                rendered.init.map(|init| (init.image, rendered.init_auth, rendered.init_pull));
-            let main = (rendered.main.image, rendered.auth, rendered.pull);
-            for (image, auth, policy) in std::iter::once(main).chain(init) {
-                let is_asked = queries.last().is_some_and(|it| it.key == key && it.image == image);
-                let is_built = policy != PullPolicy::Always
-                    && own.is_some_and(|it| it.built.contains_key(&image));
-                let is_new_build = builds.iter().any(|it| {
-                    it.group == key.group
-                        && smr_model::full_image_name(&it.image)
-                            == smr_model::full_image_name(&image)
-                });
-                if is_asked || is_built || is_new_build || resolved.digests.contains_key(&image) {
-                    continue;
-                }
-                let inputs = inputs.get(&key);
-                let previous = inputs.and_then(|it| it.platforms.get(&image));
-                // Registries limit requests, so ask again only if the tag may have gained a node.
-                let is_known = !is_new && previous.is_some_and(is_for_all);
-                let pins = should_query(policy) && !image.contains('@');
-                // The platforms of an image whose name is a template could change with any lookup.
-                let wants_platforms = needs_platforms(&definition)
-                    && policy != PullPolicy::Never
-                    && !is_known
-                    && images(&definition).contains(&image);
-                let pinned = inputs.and_then(|it| it.images.get(&image));
-                let reference = match pinned {
-                    Some(digest) if !pins => format!("{image}@{digest}"),
-                    _ => image.clone(),
-                };
-                if wants_platforms
-                    && !pins
-                    && let Some(previous) = previous
-                {
-                    // These stay if the registry does not answer.
-                    resolved.set_platforms(&image, previous.clone());
-                }
-                if pins || wants_platforms {
-                    let platforms = previous.cloned().unwrap_or_default();
-                    let pinned = pinned.filter(|_| pins).map(|it| (it.clone(), platforms));
-                    queries.push(Query { key: key.clone(), image, reference, auth, pins, pinned });
-                }
-            }
+            rules.add_queries(&definition, rendered, own, is_new, resolved, &mut queries);
         }
+
         let warnings = self.ask_registries(queries, ignores_failures, &mut found).await?;
         for (key, resolved) in &mut found {
             if let Some(definition) = known.get(key) {
@@ -213,4 +153,112 @@ impl<'a> ImagesHandle<'a> {
         }
         Ok((found, warnings))
     }
+}
+
+/// Decides which images of a request the registries are asked about.
+struct QueryRules<'a> {
+    ask: ResolvePolicy,
+    has_registries: bool,
+    /// The architectures of the nodes. Empty if no platforms can be needed or asked for.
+    machines: BTreeSet<String>,
+    builds: &'a [BuiltImage],
+}
+
+impl QueryRules<'_> {
+    fn should_query(&self, policy: PullPolicy) -> bool {
+        match self.ask {
+            _ if !self.has_registries => false,
+            ResolvePolicy::Forced => policy != PullPolicy::Never,
+            ResolvePolicy::OnApply | ResolvePolicy::IfChanged => policy == PullPolicy::Always,
+        }
+    }
+
+    fn needs_platforms(&self, definition: &Definition) -> bool {
+        self.machines.len() > 1 && may_need_platforms(definition)
+    }
+
+    fn is_for_all_nodes(&self, platforms: &[String]) -> bool {
+        self.machines.iter().all(|machine| platforms.iter().any(|it| runs_natively(machine, it)))
+    }
+
+    fn is_new_build(&self, key: &ObjectKey, image: &str) -> bool {
+        self.builds
+            .iter()
+            .any(|it| it.group == key.group && full_image_name(&it.image) == full_image_name(image))
+    }
+
+    /// Returns whether a definition may have an image to resolve.
+    fn is_candidate(
+        &self,
+        definition: &Definition,
+        pushed: &BTreeMap<String, PushedImage>,
+    ) -> bool {
+        let Spec::Containers(spec, init) = &definition.spec else { return false };
+        let init = init.as_ref().is_some_and(|init| self.should_query(init.pull_policy));
+        let has_pushed = || !resolve_pushed(definition, None, pushed).digests.is_empty();
+        definition.prefix == DEFAULT_PREFIX
+            && (self.should_query(spec.pull_policy)
+                || init
+                || has_pushed()
+                || self.needs_platforms(definition))
+    }
+
+    /// Adds the queries for those images of a definition that are neither built nor `resolved` yet.
+    fn add_queries(
+        &self,
+        definition: &Definition,
+        rendered: Rendered,
+        stored: Option<&GenerationInputs>,
+        is_new: bool,
+        resolved: &mut Resolved,
+        queries: &mut Vec<Query>,
+    ) {
+        let key = definition.key();
+        let init = rendered.init.map(|init| (init.image, rendered.init_auth, rendered.init_pull));
+        let main = (rendered.main.image, rendered.auth, rendered.pull);
+
+        for (image, auth, policy) in std::iter::once(main).chain(init) {
+            let is_asked = queries.last().is_some_and(|it| it.key == key && it.image == image);
+            let is_built = policy != PullPolicy::Always
+                && stored.is_some_and(|it| it.built.contains_key(&image));
+            let is_new_build = self.is_new_build(&key, &image);
+            if is_asked || is_built || is_new_build || resolved.digests.contains_key(&image) {
+                continue;
+            }
+
+            let previous = stored.and_then(|it| it.platforms.get(&image));
+            // Registries limit requests, so ask again only if the tag may have gained a node.
+            let is_known = !is_new && previous.is_some_and(|it| self.is_for_all_nodes(it));
+            let pins = self.should_query(policy) && !image.contains('@');
+            // The platforms of an image whose name is a template could change with any lookup.
+            let wants_platforms = self.needs_platforms(definition)
+                && policy != PullPolicy::Never
+                && !is_known
+                && images(definition).contains(&image);
+
+            let pinned = stored.and_then(|it| it.images.get(&image));
+            let reference = match pinned {
+                Some(digest) if !pins => format!("{image}@{digest}"),
+                _ => image.clone(),
+            };
+            if wants_platforms
+                && !pins
+                && let Some(previous) = previous
+            {
+                // These stay if the registry does not answer.
+                resolved.set_platforms(&image, previous.clone());
+            }
+            if pins || wants_platforms {
+                let platforms = previous.cloned().unwrap_or_default();
+                let pinned = pinned.filter(|_| pins).map(|it| (it.clone(), platforms));
+                queries.push(Query { key: key.clone(), image, reference, auth, pins, pinned });
+            }
+        }
+    }
+}
+
+fn may_need_platforms(definition: &Definition) -> bool {
+    definition.kind() == Kind::Containers
+        && !is_from_docker(definition)
+        && declared_platforms(definition).is_empty()
 }

@@ -71,11 +71,13 @@ impl ReplicasHandle<'_> {
             .map(|object| (object.key(), Arc::clone(object)))
             .filter(|(key, _)| *key == ObjectKey::new(Kind::Containers, &key.group, &key.name))
             .collect();
+
         let (_, assignments) = self.assignments().await?;
         let (_, rollouts) = self.control.releases().rollouts().await?;
         let (containers_on, done) = self.data_nodes().await?;
         let located = self.control.data().replica_volumes()?;
         let (volumes, members) = self.volume_directory(&loaded, &located)?;
+
         let mut workloads = Vec::with_capacity(objects.len());
         for (key, object) in &objects {
             let rollout = rollouts.get(&(key.group.clone(), key.name.clone()));
@@ -93,6 +95,7 @@ impl ReplicasHandle<'_> {
                     };
                     volumes.place(unlocated, &members, revision, now)
                 };
+
             for (replica, (assignment, _)) in assignments_of(&assignments, key) {
                 let rollout = rollout.map(|(rollout, _)| rollout);
                 let previous = self.previous_definition(object, assignment, rollout).await?;
@@ -104,6 +107,7 @@ impl ReplicasHandle<'_> {
                     Some(_) => VolumePlacement { data_on, ..VolumePlacement::default() },
                     None => locate(replica, definition, Some(assignment)),
                 };
+
                 let previous = previous.as_ref().and_then(containers).map(Request::from_spec);
                 // The leader's reason tells what it saw in the replica's status.
                 let code = assignment.reason.as_ref().map(|it| it.code.clone());
@@ -125,35 +129,17 @@ impl ReplicasHandle<'_> {
                     ..Replica::default()
                 });
             }
-            let from = ReplicaKey::new(&key.group, &key.name, 0);
-            let to = ReplicaKey::new(&key.group, &key.name, u32::MAX);
-            for (replica, known) in located.range(from..=to) {
-                if replicas.iter().all(|it| it.index != replica.index) {
-                    let data_on = smr_reconcile::data_on(Some(known), &object.definition, || None);
-                    replicas.push(Replica { index: replica.index, data_on, ..Replica::default() });
-                }
-            }
+
+            add_located(&mut replicas, key, &object.definition, &located);
             let Some(spec) = containers(&object.definition) else { continue };
             let count = if spec.is_global() { 0 } else { spec.replica_count() };
-            let is_new = |index: &u32| replicas.iter().all(|it| it.index != *index);
             let count = if has_named_volumes(&object.definition) { count } else { 0 };
-            let missing: Vec<u32> = (1..=count).filter(is_new).collect();
-            for index in missing {
-                let replica = ReplicaKey::new(&key.group, &key.name, index);
-                let VolumePlacement {
-                    data_on, blocked_reason: hold, creates_volumes: makes, ..
-                } = locate(&replica, &object.definition, None);
-                replicas.push(Replica {
-                    index,
-                    data_on,
-                    blocked_reason: hold,
-                    creates_volumes: makes,
-                    ..Replica::default()
-                });
-            }
+            add_missing(&mut replicas, key, count, |it| locate(it, &object.definition, None));
+
             let home = if object.home == 0 { first } else { object.home };
             workloads.extend(self.workload(&object.definition, &object.inputs, home, replicas));
         }
+
         let names = self.control.nodes().node_names()?;
         let cluster = Cluster { now, nodes, workloads };
         Ok(ClusterView { revision, cluster, objects, assignments, names, volumes, members })
@@ -196,6 +182,7 @@ impl ReplicasHandle<'_> {
         self.control.barrier().await?;
         let view = self.cluster_view(now()).await?;
         let decisions = smr_scheduler::schedule(&view.cluster).decisions;
+
         let key = ObjectKey::new(Kind::Containers, group, name);
         let is_object = view.objects.contains_key(&key);
         let mut wanted: Vec<(&ReplicaKey, &Decision)> = decisions
@@ -215,6 +202,7 @@ impl ReplicasHandle<'_> {
                 Ok(_) => Error::NoObject { key },
             });
         }
+
         let placed = |(replica, decision): &(&ReplicaKey, &Decision)| PlacedReplica {
             name: replica.generated_name(),
             node_id: decision.node(),
@@ -224,6 +212,7 @@ impl ReplicasHandle<'_> {
                 .map(|reason| self.control.data().with_ways_to_data(replica, reason)),
         };
         let replicas = wanted.iter().map(placed).collect();
+
         let about = wanted.iter().find(|(_, it)| it.reason().is_some()).or(wanted.first());
         let key = about.map_or(key, |(replica, _)| replica.object());
         let mut explanation = PlacementExplanation {
@@ -235,6 +224,7 @@ impl ReplicasHandle<'_> {
             nodes: Vec::new(),
             key: key.clone(),
         };
+
         let found = about.and_then(|(replica, _)| smr_scheduler::explain(&view.cluster, replica));
         let Some(found) = found else { return Ok(explanation) };
         let count_on = |id: u64| {
@@ -278,12 +268,14 @@ impl ReplicasHandle<'_> {
             ApplyRequest { dry_run: true, ..ApplyRequest::parsed(definitions.clone(), Vec::new()) };
         let results =
             self.control.objects().propose(request, Default::default(), actor).await?.results;
+
         let mut view = self.cluster_view(now()).await?;
         for definition in definitions.iter().filter(|it| it.kind() == Kind::Volume) {
             view.volumes.set_object(definition.key(), Some(definition.clone()));
         }
         // A plan does not start volume searches: use each node's last reported list.
         view.members.iter_mut().for_each(|member| member.is_up = false);
+
         let pushed = self.control.images().pushed_images()?;
         for (definition, result) in definitions.iter().zip(&results) {
             // The modes of its ports depend on the stored object.
@@ -296,46 +288,8 @@ impl ReplicasHandle<'_> {
             inputs.learn(&resolved);
             self.replace_workload(&mut view, &normalized, &inputs, result);
         }
-        let results: BTreeMap<&ObjectKey, &ApplyResult> =
-            results.iter().map(|result| (&result.key, result)).collect();
-        let decisions = smr_scheduler::schedule(&view.cluster).decisions;
-        let mut replicas = Vec::new();
-        let all_replicas: BTreeSet<&ReplicaKey> =
-            decisions.keys().chain(view.assignments.keys()).collect();
-        for replica in all_replicas {
-            let key = replica.object();
-            let result = results.get(&key).copied();
-            let before = view.assignments.get(replica).and_then(|(assignment, _)| assignment.node);
-            let is_new = !view.assignments.contains_key(replica);
-            let decision = decisions.get(replica);
-            let node = decision.and_then(Decision::node);
-            let action = match decision {
-                None => PlanAction::Remove,
-                Some(_) if is_new => PlanAction::Create,
-                Some(_) if node != before => PlanAction::Move,
-                _ if result.is_some_and(|it| it.action != ApplyAction::Unchanged) => {
-                    PlanAction::Change
-                }
-                _ => PlanAction::Keep,
-            };
-            // Include replicas of other objects only if the documents would move them.
-            if result.is_none() && action != PlanAction::Move {
-                continue;
-            }
-            replicas.push(PlannedReplica {
-                name: replica.generated_name(),
-                action,
-                node_id: node,
-                node: view.name(node),
-                from: view.name(before),
-                reason: decision.and_then(Decision::reason).cloned(),
-                key,
-            });
-        }
-        replicas.sort_by(|a, b| {
-            smr_model::natural_cmp(&a.key.group, &b.key.group)
-                .then_with(|| smr_model::natural_cmp(&a.name, &b.name))
-        });
+
+        let replicas = planned_replicas(&view, &results);
         let revision = view.revision;
         Ok(PlacementPlan { revision, stale: self.control.is_stale(), replicas, warnings })
     }
@@ -467,4 +421,91 @@ fn assignments_of<'a>(
     let from = ReplicaKey::new(&key.group, &key.name, 0);
     let to = ReplicaKey::new(&key.group, &key.name, u32::MAX);
     assignments.range(from..=to)
+}
+
+/// Adds the replicas of an object that have data but no assignment.
+fn add_located(
+    replicas: &mut Vec<Replica>,
+    key: &ObjectKey,
+    definition: &Definition,
+    located: &BTreeMap<ReplicaKey, ReplicaVolumes>,
+) {
+    let from = ReplicaKey::new(&key.group, &key.name, 0);
+    let to = ReplicaKey::new(&key.group, &key.name, u32::MAX);
+    for (replica, known) in located.range(from..=to) {
+        if replicas.iter().all(|it| it.index != replica.index) {
+            let data_on = smr_reconcile::data_on(Some(known), definition, || None);
+            replicas.push(Replica { index: replica.index, data_on, ..Replica::default() });
+        }
+    }
+}
+
+/// Adds those of an object's first `count` replicas that are still missing, each with the place of
+/// its volumes.
+fn add_missing(
+    replicas: &mut Vec<Replica>,
+    key: &ObjectKey,
+    count: u32,
+    locate: impl Fn(&ReplicaKey) -> VolumePlacement,
+) {
+    let is_new = |index: &u32| replicas.iter().all(|it| it.index != *index);
+    let missing: Vec<u32> = (1..=count).filter(is_new).collect();
+    for index in missing {
+        let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } =
+            locate(&ReplicaKey::new(&key.group, &key.name, index));
+        replicas.push(Replica {
+            index,
+            data_on,
+            blocked_reason,
+            creates_volumes,
+            ..Replica::default()
+        });
+    }
+}
+
+/// Schedules a view that has the planned workloads, and says what would become of each replica.
+fn planned_replicas(view: &ClusterView, results: &[ApplyResult]) -> Vec<PlannedReplica> {
+    let results: BTreeMap<&ObjectKey, &ApplyResult> =
+        results.iter().map(|result| (&result.key, result)).collect();
+    let decisions = smr_scheduler::schedule(&view.cluster).decisions;
+
+    let mut replicas = Vec::new();
+    let all_replicas: BTreeSet<&ReplicaKey> =
+        decisions.keys().chain(view.assignments.keys()).collect();
+    for replica in all_replicas {
+        let key = replica.object();
+        let result = results.get(&key).copied();
+        let before = view.assignments.get(replica).and_then(|(assignment, _)| assignment.node);
+        let is_new = !view.assignments.contains_key(replica);
+        let decision = decisions.get(replica);
+        let node = decision.and_then(Decision::node);
+
+        let action = match decision {
+            None => PlanAction::Remove,
+            Some(_) if is_new => PlanAction::Create,
+            Some(_) if node != before => PlanAction::Move,
+            _ if result.is_some_and(|it| it.action != ApplyAction::Unchanged) => PlanAction::Change,
+            _ => PlanAction::Keep,
+        };
+        // Include replicas of other objects only if the documents would move them.
+        if result.is_none() && action != PlanAction::Move {
+            continue;
+        }
+
+        replicas.push(PlannedReplica {
+            name: replica.generated_name(),
+            action,
+            node_id: node,
+            node: view.name(node),
+            from: view.name(before),
+            reason: decision.and_then(Decision::reason).cloned(),
+            key,
+        });
+    }
+
+    replicas.sort_by(|a, b| {
+        smr_model::natural_cmp(&a.key.group, &b.key.group)
+            .then_with(|| smr_model::natural_cmp(&a.name, &b.name))
+    });
+    replicas
 }

@@ -2,8 +2,9 @@
 
 use smr_keyspace::{ASSIGNMENTS, LOCATIONS, OBJECTS, RUNS, STATUSES, STOPS};
 use smr_model::{
-    Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, RunIntent, RunRequest,
-    RunState, Spec, StoppedReplicas, VolumeOrigin, annotations::DOCKER_REQUEST, docker_names,
+    Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, ReplicaVolumes,
+    RunIntent, RunRequest, RunState, Spec, StoppedReplicas, VolumeOrigin,
+    annotations::DOCKER_REQUEST, docker_names,
 };
 use smr_planning::{Actor, DecryptedObject};
 use smr_reconcile::image_volume;
@@ -169,54 +170,24 @@ impl ReplicasHandle<'_> {
         let key = object.key();
         let mut step = self.control.planner().plan_delete(&key, object.revision, actor)?;
         step.compares.extend(compares);
+
         let mut volume_objects = Vec::new();
-        let request = object.definition.meta.annotations.get(DOCKER_REQUEST);
-        // An anonymous volume has a generated name that is not in the client's request.
-        let is_anonymous = |name: &str| {
-            name.len() == 64
-                && name.bytes().all(|digit| digit.is_ascii_hexdigit())
-                && request.is_some_and(|request| !request.contains(name))
-        };
+        let request = object.definition.meta.annotations.get(DOCKER_REQUEST).map(String::as_str);
         for view in self.replica_views(Some(&key.group), Some(&key.name))?.1 {
             let (status, path) = (&view.status, LOCATIONS.key(&view.status.key));
             let (before, seen) = self.control.row_with_revision(&path)?.unwrap_or_default();
             let mut after = before.clone();
-            for mount in status.container.mounts.iter().filter(|_| with_volumes) {
-                let declared = image_volume(&status.key.generated_name(), &mount.destination);
-                if mount.volume == declared || is_anonymous(&mount.volume) {
-                    volume_objects.push(docker_names::volume_key(&mount.volume));
-                    after.volumes.retain(|volume| volume.source != mount.volume);
-                    after.volumes.push(LocatedVolume {
-                        kind: VolumeOrigin::Image,
-                        source: mount.volume.clone(),
-                        mount_point: mount.destination.clone(),
-                        name: String::new(),
-                        node: status.node_id,
-                        since: now(),
-                        is_discarded: true,
-                        facts: smr_model::VolumeFacts::default(),
-                    });
-                }
-            }
-            let declared = after.volumes.iter_mut().filter(|it| it.kind == VolumeOrigin::Image);
-            // Never remove a volume that the client named, even if its name looks generated.
-            let is_named = |name: &str| request.is_some_and(|request| request.contains(name));
-            for volume in declared {
-                volume.is_discarded = true;
-                if !with_volumes || is_named(&volume.source) {
-                    *volume = volume.clone().detached();
-                }
-            }
-            // Drop bind mount records: they describe no volume, and a Docker id is never reused.
-            after.volumes.retain(|volume| volume.kind != VolumeOrigin::Bind || request.is_none());
+            volume_objects.extend(mark_for_deletion(&mut after, status, request, with_volumes));
             if after != before {
                 step.compares.push(path.unchanged(seen));
                 step.add([store_volumes(&path, &after)]);
             }
         }
+
         if self.control.commit(vec![step], None).await?.conflict.is_some() {
             return Ok(false);
         }
+
         for volume in volume_objects {
             // Deletion fails if another container uses the volume, which then remains as an
             // ordinary volume.
@@ -228,6 +199,55 @@ impl ReplicasHandle<'_> {
         }
         Ok(true)
     }
+}
+
+/// Marks which volumes in a replica's record go with its object, and returns the objects of the
+/// anonymous ones that its container mounts. `request` is what a Docker client created it with.
+fn mark_for_deletion(
+    record: &mut ReplicaVolumes,
+    status: &ReplicaStatus,
+    request: Option<&str>,
+    with_volumes: bool,
+) -> Vec<ObjectKey> {
+    // An anonymous volume has a generated name that is not in the client's request.
+    let is_anonymous = |name: &str| {
+        name.len() == 64
+            && name.bytes().all(|digit| digit.is_ascii_hexdigit())
+            && request.is_some_and(|request| !request.contains(name))
+    };
+
+    let mut volume_objects = Vec::new();
+    for mount in status.container.mounts.iter().filter(|_| with_volumes) {
+        let declared = image_volume(&status.key.generated_name(), &mount.destination);
+        if mount.volume == declared || is_anonymous(&mount.volume) {
+            volume_objects.push(docker_names::volume_key(&mount.volume));
+            record.volumes.retain(|volume| volume.source != mount.volume);
+            record.volumes.push(LocatedVolume {
+                kind: VolumeOrigin::Image,
+                source: mount.volume.clone(),
+                mount_point: mount.destination.clone(),
+                name: String::new(),
+                node: status.node_id,
+                since: now(),
+                is_discarded: true,
+                facts: smr_model::VolumeFacts::default(),
+            });
+        }
+    }
+
+    let declared = record.volumes.iter_mut().filter(|it| it.kind == VolumeOrigin::Image);
+    // Never remove a volume that the client named, even if its name looks generated.
+    let is_named = |name: &str| request.is_some_and(|request| request.contains(name));
+    for volume in declared {
+        volume.is_discarded = true;
+        if !with_volumes || is_named(&volume.source) {
+            *volume = volume.clone().detached();
+        }
+    }
+
+    // Drop bind mount records: they describe no volume, and a Docker id is never reused.
+    record.volumes.retain(|volume| volume.kind != VolumeOrigin::Bind || request.is_none());
+    volume_objects
 }
 
 fn is_manual(object: &DecryptedObject) -> bool {

@@ -96,6 +96,7 @@ impl ReplicasHandle<'_> {
                         self.replicas_of(&key, &self.control.decode(&object)?.definition.spec)?,
                     ),
                 };
+
                 let path = STOPS.key((&key.group, &key.name));
                 let before = tx.get(&path)?.unwrap_or_default();
                 let mut after = before.clone();
@@ -116,6 +117,7 @@ impl ReplicasHandle<'_> {
                 {
                     self.start_kept(tx, &replicas, &before)?;
                 }
+
                 if after == before && !tx.has_writes() {
                     return Ok(StopResponse {
                         revision: self.control.revision(),
@@ -123,6 +125,7 @@ impl ReplicasHandle<'_> {
                         changed: false,
                     });
                 }
+
                 tx.push(write_stops(&path, &after));
                 let verb = if is_stopped { "stop" } else { "start" };
                 let (kind, message) = (format!("{verb}_requested"), format!("{verb} requested"));

@@ -76,6 +76,20 @@ impl Comparison {
     }
 }
 
+/// What an apply brings to a stored object.
+struct Update<'a> {
+    stored: &'a DecryptedObject,
+    wanted: &'a Definition,
+    /// Whether the two definitions are equal.
+    is_equal: bool,
+    /// Whether it starts again, as an unfinished step or the service of one.
+    is_repeated: bool,
+    impact: Option<&'a LookupImpact>,
+    resolved: Option<&'a Resolved>,
+    new_images: Vec<FieldChange>,
+    origin: Option<Origin>,
+}
+
 /// Planned results, by index in the request.
 type Planned = Vec<(usize, ApplyResult)>;
 
@@ -345,85 +359,137 @@ impl Planner<'_> {
         it: &Comparison,
         request: &Request<'_>,
     ) -> Result<(ApplyResult, Option<Step>), Error> {
-        let Comparison { kv, stored, former: deleted, wanted } = it;
+        let Comparison { kv, stored, wanted, .. } = it;
+        let Some(stored) = stored else { return self.plan_creation(index, it, request) };
+        check_docker_id(wanted, &stored.definition)?;
+
         let key = wanted.key();
-        let impact = request.affected.get(&key);
-        let resolved = request.digests.get(&key);
-        let mut result = ApplyResult {
-            key: key.clone(),
-            action: ApplyAction::Created,
-            generation: deleted.as_ref().map_or(1, |deleted| deleted.generation + 1),
-            changes: Vec::new(),
-        };
-        let Some(stored) = stored else {
-            if let Some(other) = engine_name(&key).and_then(|name| request.names.get(&name))
-                && *other != key
-            {
-                return Err(Error::NameTaken {
-                    key: Box::new(key),
-                    other: Box::new(other.clone()),
-                });
-            }
-            self.check_overlay_network(wanted)?;
-            request.conflicts.check(wanted, None)?;
-            let mut object = self.new_object(wanted, result.generation, request.actor);
-            object.inputs.learn(resolved.unwrap_or(&Resolved::default()));
-            let event = self.event("applied", key, "applied", request.actor);
-            let step = self.build_step(index, &object, None, Some(event), request)?;
-            return Ok((result, Some(step)));
-        };
-        // An object with another Docker id is another object, which a create must not overwrite.
-        let id = |it: &'_ Definition| {
-            it.meta.annotations.get(smr_model::annotations::DOCKER_ID).cloned()
-        };
-        if id(wanted).is_some() && id(wanted) != id(&stored.definition) {
-            return Err(Error::NameTaken { key: Box::new(key.clone()), other: Box::new(key) });
-        }
-        let is_equal = stored.definition == *wanted;
-        result.generation = stored.generation;
-        let new_images = resolved.map(|it| images::changes(&stored.inputs.images, &it.digests));
-        let new_images = new_images.unwrap_or_default();
         let is_requested = index < request.asked;
-        let origin = if is_requested { self.origin(it, request)? } else { None };
-        let is_repeated = request.repeated.contains(&key);
-        let renews = is_repeated
+        let resolved = request.digests.get(&key);
+        let new_images = resolved.map(|it| images::changes(&stored.inputs.images, &it.digests));
+        let update = Update {
+            stored,
+            wanted,
+            is_equal: stored.definition == *wanted,
+            is_repeated: request.repeated.contains(&key),
+            impact: request.affected.get(&key),
+            resolved,
+            new_images: new_images.unwrap_or_default(),
+            origin: if is_requested { self.origin(it, request)? } else { None },
+        };
+
+        let renews = self.has_new_inputs(&update, is_requested)?;
+        if update.is_equal && !renews {
+            return self.plan_unchanged(index, &update, kv.as_ref(), request);
+        }
+
+        let changes = self.reported_changes(&update, request)?;
+        if !update.is_equal {
+            self.check_overlay_network(wanted)?;
+            request.conflicts.check(wanted, Some(&stored.definition))?;
+        }
+
+        let object = self.updated_object(&update, request)?;
+        let event = self.change_event(&update, &object, &changes, request.actor);
+        let step = self.build_step(index, &object, kv.as_ref(), Some(event), request)?;
+        let generation = object.generation;
+        Ok((ApplyResult { key, action: ApplyAction::Updated, generation, changes }, Some(step)))
+    }
+
+    /// Plans an object that is not stored.
+    fn plan_creation(
+        &self,
+        index: usize,
+        it: &Comparison,
+        request: &Request<'_>,
+    ) -> Result<(ApplyResult, Option<Step>), Error> {
+        let Comparison { former, wanted, .. } = it;
+        let key = wanted.key();
+        if let Some(other) = engine_name(&key).and_then(|name| request.names.get(&name))
+            && *other != key
+        {
+            return Err(Error::NameTaken { key: Box::new(key), other: Box::new(other.clone()) });
+        }
+        self.check_overlay_network(wanted)?;
+        request.conflicts.check(wanted, None)?;
+
+        let generation = former.as_ref().map_or(1, |deleted| deleted.generation + 1);
+        let mut object = self.new_object(wanted, generation, request.actor);
+        object.inputs.learn(request.digests.get(&key).unwrap_or(&Resolved::default()));
+
+        let event = self.event("applied", key.clone(), "applied", request.actor);
+        let step = self.build_step(index, &object, None, Some(event), request)?;
+        let result =
+            ApplyResult { key, action: ApplyAction::Created, generation, changes: Vec::new() };
+        Ok((result, Some(step)))
+    }
+
+    /// Returns whether an object needs a new generation even if its definition stays.
+    fn has_new_inputs(&self, update: &Update<'_>, is_requested: bool) -> Result<bool, Error> {
+        let Update { stored, is_repeated, impact, origin, .. } = *update;
+        Ok(is_repeated
             || impact.is_some_and(|impact| impact.needs_generation)
             || (is_requested && !stored.inputs.deferred.is_empty())
             || origin == Some(Origin::MovesHere)
-            || (!new_images.is_empty() && !self.runs_already(stored, &new_images)?);
-        if is_equal && !renews {
-            result.action = ApplyAction::Unchanged;
-            let Some(inputs) = stored.inputs.updated_in_place(impact, resolved) else {
-                return Ok((result, None));
-            };
-            // Update only the generation inputs, without a new generation: either only replicas on previous
-            // generations use the changed lookup, all replicas already run the resolved image, or only its
-            // platforms are new.
-            let object = DecryptedObject { inputs, ..stored.clone() };
-            let step = self.build_step(index, &object, kv.as_ref(), None, request)?;
-            return Ok((result, Some(step)));
-        }
-        result.action = ApplyAction::Updated;
-        result.generation += 1;
-        result.changes = diff::changes(&stored.definition, wanted);
+            || (!update.new_images.is_empty() && !self.runs_already(stored, &update.new_images)?))
+    }
+
+    /// Plans an object that keeps its generation.
+    ///
+    /// Its inputs may change all the same: either only replicas on previous generations use the changed
+    /// lookup, all replicas already run the resolved image, or only its platforms are new.
+    fn plan_unchanged(
+        &self,
+        index: usize,
+        update: &Update<'_>,
+        before: Option<&KeyValue>,
+        request: &Request<'_>,
+    ) -> Result<(ApplyResult, Option<Step>), Error> {
+        let Update { stored, wanted, impact, resolved, .. } = *update;
+        let result = ApplyResult {
+            key: wanted.key(),
+            action: ApplyAction::Unchanged,
+            generation: stored.generation,
+            changes: Vec::new(),
+        };
+        let Some(inputs) = stored.inputs.updated_in_place(impact, resolved) else {
+            return Ok((result, None));
+        };
+
+        let object = DecryptedObject { inputs, ..stored.clone() };
+        let step = self.build_step(index, &object, before, None, request)?;
+        Ok((result, Some(step)))
+    }
+
+    /// Lists what an update changes: fields, looked-up objects, images and the node. Fails if the
+    /// object cannot be applied at this node.
+    fn reported_changes(
+        &self,
+        update: &Update<'_>,
+        request: &Request<'_>,
+    ) -> Result<Vec<FieldChange>, Error> {
+        let Update { stored, wanted, impact, origin, .. } = *update;
+        let mut changes = diff::changes(&stored.definition, wanted);
+
         if let Some(impact) = impact {
-            result.changes.extend(impact.changes(&request.changed));
+            changes.extend(impact.changes(&request.changed));
         }
         let deferred = stored.inputs.deferred.iter().filter_map(|path| OBJECTS.parse(path));
-        result.changes.extend(deferred.map(|key| FieldChange {
+        changes.extend(deferred.map(|key| FieldChange {
             op: "replace".to_owned(),
             path: key.to_string(),
             old: None,
             new: None,
         }));
-        result.changes.extend(new_images);
+        changes.extend_from_slice(&update.new_images);
+
         if let (Some(origin), Home::Applied { mounts_here, .. }) = (origin, request.apply.home) {
             let nodes = self.names_of_nodes(request)?;
             origin.check(wanted, mounts_here, nodes)?;
             if origin == Origin::MovesHere {
                 let name = |node| nodes.get(&node).map(|name| name.as_str().into());
                 let (old, new) = (name(stored.home), name(self.node_id));
-                result.changes.push(FieldChange {
+                changes.push(FieldChange {
                     op: "replace".to_owned(),
                     path: "node".to_owned(),
                     old,
@@ -431,22 +497,26 @@ impl Planner<'_> {
                 });
             }
         }
-        let mut verb = if is_repeated { "repeated" } else { "changed" }.to_owned();
-        if is_equal && !is_repeated {
-            let names: Vec<&str> = result.changes.iter().map(|it| it.path.as_str()).collect();
-            verb = format!("{} changed", names.join(", "));
-        }
-        if !is_equal {
-            self.check_overlay_network(wanted)?;
-            request.conflicts.check(wanted, Some(&stored.definition))?;
-        }
+        Ok(changes)
+    }
+
+    /// Creates the record of an object's next generation.
+    fn updated_object(
+        &self,
+        update: &Update<'_>,
+        request: &Request<'_>,
+    ) -> Result<DecryptedObject, Error> {
+        let Update { stored, wanted, is_equal, is_repeated, impact, resolved, origin, .. } =
+            *update;
+        let generation = stored.generation + 1;
         let kept_pins = match request.apply.route_claim() {
             Some(_) => self.pins_after_edit(stored, wanted)?,
             None => Versions::new(),
         };
+
         let mut object = DecryptedObject {
             definition: wanted.clone(),
-            generation: result.generation,
+            generation,
             updated: self.now,
             home: match origin {
                 Some(Origin::MovesHere) => self.node_id,
@@ -455,7 +525,7 @@ impl Planner<'_> {
             },
             updated_by: request.actor.name.clone(),
             inputs: stored.inputs.next(
-                result.generation,
+                generation,
                 (&stored.definition, wanted),
                 kept_pins,
                 impact,
@@ -465,17 +535,37 @@ impl Planner<'_> {
         };
         if is_repeated {
             object.inputs.repeat(
-                result.generation,
+                generation,
                 &stored.inputs,
                 is_equal || is_scale_only(&stored.definition, wanted),
             );
         }
-        let mut event = self.event("changed", key, &verb, request.actor);
+        Ok(object)
+    }
+
+    /// Returns the event of an update that stores `object`.
+    fn change_event(
+        &self,
+        update: &Update<'_>,
+        object: &DecryptedObject,
+        changes: &[FieldChange],
+        actor: &Actor,
+    ) -> Event {
+        let Update { stored, wanted, is_equal, is_repeated, .. } = *update;
+        let verb = if is_repeated {
+            "repeated".to_owned()
+        } else if is_equal {
+            let names: Vec<&str> = changes.iter().map(|it| it.path.as_str()).collect();
+            format!("{} changed", names.join(", "))
+        } else {
+            "changed".to_owned()
+        };
+
+        let mut event = self.event("changed", wanted.key(), &verb, actor);
         if !is_equal && wanted.kind() == Kind::Containers {
-            event.message += &format!(": {}", crate::summary(stored, &object));
+            event.message += &format!(": {}", crate::summary(stored, object));
         }
-        let step = self.build_step(index, &object, kv.as_ref(), Some(event), request)?;
-        Ok((result, Some(step)))
+        event
     }
 
     /// Returns whether all replicas already run the resolved images, for which no digest was stored
@@ -613,6 +703,16 @@ impl Planner<'_> {
         self.reserve_container_name(&object.definition, before, &mut step)?;
         Ok(step)
     }
+}
+
+/// An object with another Docker id is another object, which a create must not overwrite.
+fn check_docker_id(wanted: &Definition, stored: &Definition) -> Result<(), Error> {
+    let id = |it: &Definition| it.meta.annotations.get(smr_model::annotations::DOCKER_ID).cloned();
+    if id(wanted).is_some() && id(wanted) != id(stored) {
+        let key = wanted.key();
+        return Err(Error::NameTaken { key: Box::new(key.clone()), other: Box::new(key) });
+    }
+    Ok(())
 }
 
 fn get_or_try_init<T>(

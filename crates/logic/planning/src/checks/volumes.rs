@@ -230,6 +230,7 @@ impl Planner<'_> {
         if !definitions.iter().any(|it| Writer::new(it, &BTreeMap::new()).is_some()) {
             return Ok(Default::default());
         }
+
         let stored = self.stored_objects()?.objects;
         let all = stored.iter().map(|it| &it.definition).chain(definitions.iter().copied());
         let volumes: BTreeMap<ObjectKey, Definition> =
@@ -242,6 +243,7 @@ impl Planner<'_> {
             .iter()
             .map(|it| omitted.remove(&it.key()).filter(|_| !displaced.contains(&it.key())))
             .collect();
+
         let (mut warnings, mut steps) = (Vec::new(), Vec::new());
         for (definition, before) in definitions.iter().zip(before) {
             let Some(writer) = Writer::new(definition, &volumes) else { continue };
@@ -249,6 +251,7 @@ impl Planner<'_> {
                 continue;
             };
             let known = self.row(&path)?.unwrap_or_default();
+
             let mut hold = Hold::new();
             for (key, (uid, other)) in omitted.iter().filter(|(key, _)| {
                 key.group == definition.meta.group || key.name == definition.meta.name
@@ -257,6 +260,7 @@ impl Planner<'_> {
                 if definition.step_of().is_some() && leaving.contains(key) {
                     continue;
                 }
+
                 let name = hold_name(&definition.meta.group, key);
                 let is_held = known.get(&name) == Some(uid);
                 let is_new = |source: &str| !before.iter().any(|(_, it)| it.writes_to(source));
@@ -272,6 +276,7 @@ impl Planner<'_> {
                 else {
                     continue;
                 };
+
                 let (_, replicas) = self.replica_views(Some(&key.group), Some(&key.name))?;
                 // A service that is not ready may be a part of the same `stack deploy`.
                 let is_running = replicas.iter().any(|it| {
@@ -287,6 +292,7 @@ impl Planner<'_> {
                     warnings.extend((!leaving.contains(key)).then_some(Warning { message }));
                 }
             }
+
             if hold != known {
                 let op = if hold.is_empty() { path.delete() } else { path.put(&hold) };
                 steps.push(Step::unconditional(op));

@@ -48,12 +48,14 @@ impl Planner<'_> {
         if builds.is_empty() && compose.projects.is_empty() {
             return Ok(());
         }
+
         let builds: BTreeMap<_, _> =
             builds.iter().map(|it| ((&it.group, full_image_name(&it.image)), it)).collect();
         let mut with_builds = BTreeMap::new();
         for group in definitions.iter().map(|it| &it.meta.group).collect::<BTreeSet<_>>() {
             with_builds.insert(group, self.services_in(Some(group), |it| !it.built.is_empty())?);
         }
+
         for definition in definitions {
             let (key, group) = (definition.key(), &definition.meta.group);
             for image in images(definition).into_iter().filter(|it| !it.contains('@')) {
@@ -64,6 +66,7 @@ impl Planner<'_> {
                 if new.is_none() && latest.is_none() {
                     continue;
                 }
+
                 let stored = self.stored_object(&key)?;
                 let pushed = self.pushed_image(&image)?.map_or(Timestamp::MIN, |it| it.time);
                 let build = match new {
@@ -92,6 +95,7 @@ impl Planner<'_> {
                             .filter(|it| it.time >= pushed)
                     }
                 };
+
                 let Some(Build { time, digest, platforms }) = build else { continue };
                 let resolved = found.entry(key.clone()).or_default();
                 resolved.set_platforms(&image, platforms);

@@ -127,6 +127,7 @@ impl Planner<'_> {
         if groups.is_empty() {
             return Ok(data);
         }
+
         let (objects, locations) = (self.stored_objects()?, self.replica_volumes()?);
         for group in groups {
             let mut project = self.deployed_project(&group, &objects, &locations)?;
@@ -176,6 +177,7 @@ impl Planner<'_> {
                     &remote,
                 ));
             }
+
             data.warnings.extend(reused.warnings.into_iter().map(|message| Warning { message }));
             data.starting_empty.extend(reused.starting_empty);
             data.directories.insert(group.clone(), reused.directories);

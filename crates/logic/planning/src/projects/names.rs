@@ -37,6 +37,47 @@ fn named_after(definition: &Definition) -> Option<&str> {
     project.filter(|it| project_group(it) == definition.meta.group)
 }
 
+/// Returns the project that the `stored` objects of a group are named after, preferring `name`, whose
+/// definitions are `own`.
+fn holder_by_names<'a>(
+    name: &str,
+    own: &[&Definition],
+    stored: &[&'a Definition],
+) -> Option<&'a str> {
+    // What the project has itself may carry another name on purpose.
+    let is_own = |it: &Definition| {
+        own.iter().any(|own| own.key() == it.key() && named_after(own) == named_after(it))
+    };
+    let holders = stored.iter().copied().filter_map(|it| Some((named_after(it)?, is_own(it))));
+    let holders = holders.filter(|(holder, is_own)| *holder == name || !is_own);
+    holders.map(|(holder, _)| holder).max_by_key(|holder| *holder == name)
+}
+
+/// Returns the stack or project of a Docker client that the project `name` would interfere with.
+///
+/// A new project must not join a stack: the stack lists and removes its whole group. With the name of a
+/// stack or of `docker compose`, it would write to their volumes.
+fn other_deployment<'a>(
+    name: &str,
+    group: &str,
+    own: &[&Definition],
+    stored: &[&Definition],
+    mut all: impl Iterator<Item = &'a Definition>,
+) -> Option<Deployment> {
+    let is_wanted = |it: &Definition| own.iter().any(|own| own.key() == it.key());
+    let is_new = group != docker_names::GROUP
+        && !stored.iter().any(|it| it.kind() == Kind::Containers && !is_from_stack(it));
+    let deployment_of = |it: &Definition| {
+        let is_neighbor = is_new && it.kind() == Kind::Containers && it.meta.group == group;
+        if is_from_stack(it) && (is_wanted(it) || is_neighbor) {
+            let imported = || Deployment::Stack(group.to_owned());
+            return Some(Deployment::from_definition(it).unwrap_or_else(imported));
+        }
+        is_new.then(|| deployment_named(it, name)).flatten()
+    };
+    all.find_map(deployment_of)
+}
+
 impl Planner<'_> {
     /// The same from the local copy. Returns the row that gives each project its group.
     pub fn claim_groups(
@@ -47,8 +88,10 @@ impl Planner<'_> {
         let mut claims: Vec<(String, ProjectName)> = Vec::new();
         for name in names.iter().map(String::as_str) {
             let group = project_group(name);
-            let own: Vec<_> = definitions.iter().filter(|it| it.meta.group == group).collect();
+            let own: Vec<_> =
+                definitions.iter().copied().filter(|it| it.meta.group == group).collect();
             let Some(first) = own.last().map(|it| it.key()) else { continue };
+
             let all = self.stored_objects()?.objects;
             let all = all.iter().map(|it| &it.definition);
             let stored: Vec<_> = all.clone().filter(|it| it.meta.group == group).collect();
@@ -56,19 +99,13 @@ impl Planner<'_> {
             let existing = stored.iter().map(|it| it.key());
             let mut objects: BTreeSet<_> =
                 existing.filter(|it| known.objects.contains(it)).collect();
+
             let holder = if let Some((_, earlier)) = claims.iter().find(|(it, _)| *it == group) {
                 Some(earlier.name.as_str())
             } else if !objects.is_empty() {
                 Some(known.name.as_str())
             } else {
-                // What the project has itself may carry another name on purpose.
-                let is_own = |it: &Definition| {
-                    own.iter()
-                        .any(|own| own.key() == it.key() && named_after(own) == named_after(it))
-                };
-                let holders = stored.iter().filter_map(|it| Some((named_after(it)?, is_own(it))));
-                let holders = holders.filter(|(holder, is_own)| *holder == name || !is_own);
-                holders.map(|(holder, _)| holder).max_by_key(|holder| *holder == name)
+                holder_by_names(name, &own, &stored)
             };
             if let Some(holder) = holder.filter(|it| *it != name) {
                 let message = format!(
@@ -79,23 +116,12 @@ impl Planner<'_> {
                 );
                 return Err(Error::invalid(&first, "meta.group", message, hint));
             }
-            // A new project must not join a stack either: the stack lists and removes its whole
-            // group. With the name of a stack or of `docker compose`, it would write to their volumes.
-            let is_wanted = |it: &Definition| own.iter().any(|own| own.key() == it.key());
-            let is_new = group != docker_names::GROUP
-                && !stored.iter().any(|it| it.kind() == Kind::Containers && !is_from_stack(it));
-            let other_deployment = |it: &Definition| {
-                let is_neighbor = is_new && it.kind() == Kind::Containers && it.meta.group == group;
-                if is_from_stack(it) && (is_wanted(it) || is_neighbor) {
-                    let imported = || Deployment::Stack(group.clone());
-                    return Some(Deployment::from_definition(it).unwrap_or_else(imported));
-                }
-                is_new.then(|| deployment_named(it, name)).flatten()
-            };
-            if let Some(other) = all.clone().find_map(other_deployment) {
+
+            if let Some(other) = other_deployment(name, &group, &own, &stored, all) {
                 let hint = "for a second project, choose another name with `-p` or `name:`";
                 return Err(Error::invalid(&first, "meta.group", other.to_string(), hint));
             }
+
             objects.extend(own.iter().map(|it| it.key()));
             claims.retain(|(claimed, _)| *claimed != group);
             claims.push((group, ProjectName { name: name.to_owned(), objects }));

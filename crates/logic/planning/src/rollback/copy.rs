@@ -63,6 +63,45 @@ fn needed_services(definition: &Definition) -> BTreeSet<ObjectKey> {
     needed.map(|it| ObjectKey::new(Kind::Containers, &it.group, &it.name)).collect()
 }
 
+/// Lists how `object`, a copy of the generation `restores`, differs from the current one.
+fn restored_changes(
+    current: &DecryptedObject,
+    object: &DecryptedObject,
+    restores: u64,
+) -> Vec<FieldChange> {
+    let mut changes = diff::changes(&current.definition, &object.definition);
+    changes.extend(images::changes(&current.inputs.images, &object.inputs.images));
+
+    let change = |path: String, old: String, new: String| FieldChange {
+        op: "replace".to_owned(),
+        path,
+        old: Some(old.into()),
+        new: Some(new.into()),
+    };
+    let of_generation = |number: u64| format!("as in generation {number}");
+    let mut restored = |path: String| {
+        changes.push(change(path, of_generation(current.generation), of_generation(restores)));
+    };
+
+    // The restored generation may record an image that the current one pins.
+    let is_unpinned = |tag: &String| current.inputs.images.contains_key(tag);
+    if object.inputs.recorded.differs_from(&current.inputs.recorded)
+        || object.unpinned_tags().iter().any(is_unpinned)
+    {
+        restored("image".to_owned());
+    }
+
+    let (old, new) = (&current.inputs.pins, &object.inputs.pins);
+    let unpinned = old.keys().filter(|path| !new.contains_key(*path));
+    let paths = new.keys().filter(|path| old.get(*path) != new.get(*path)).chain(unpinned);
+    paths.filter_map(|path| OBJECTS.parse(path)).for_each(|it| restored(it.to_string()));
+
+    if object.home != current.home {
+        restored("node".to_owned());
+    }
+    changes
+}
+
 impl Planner<'_> {
     pub(crate) fn copy(
         &self,
@@ -83,6 +122,7 @@ impl Planner<'_> {
             let hint = "nothing was changed; apply a working definition, or select another generation with `--to`";
             return Err(Error::Rollback { problem, hint: hint.to_owned() });
         }
+
         let mut definition = match keeps_count {
             true => with_count_of(&original.definition, &current.definition),
             false => original.definition.clone(),
@@ -102,6 +142,7 @@ impl Planner<'_> {
         if !guarded.is_empty() {
             smr_model::show_routes_in_label(&mut definition);
         }
+
         let generation = current.generation + 1;
         let is_member = self.has_row(&MEMBERS.key(original.home))?;
         let mut object = DecryptedObject {
@@ -117,32 +158,7 @@ impl Planner<'_> {
         let rendered_at = original.rollback().map_or(original.updated, |it| it.rendered_at);
         object.lineage.rollback = Some(Rollback { generation, restores, cause, rendered_at });
 
-        let mut changes = diff::changes(&current.definition, &object.definition);
-        changes.extend(images::changes(&current.inputs.images, &object.inputs.images));
-        let change = |path: String, old: String, new: String| FieldChange {
-            op: "replace".to_owned(),
-            path,
-            old: Some(old.into()),
-            new: Some(new.into()),
-        };
-        let of_generation = |number: u64| format!("as in generation {number}");
-        let mut restored = |path: String| {
-            changes.push(change(path, of_generation(current.generation), of_generation(restores)));
-        };
-        // The restored generation may record an image that the current one pins.
-        let is_unpinned = |tag: &String| current.inputs.images.contains_key(tag);
-        if object.inputs.recorded.differs_from(&current.inputs.recorded)
-            || object.unpinned_tags().iter().any(is_unpinned)
-        {
-            restored("image".to_owned());
-        }
-        let (old, new) = (&current.inputs.pins, &object.inputs.pins);
-        let unpinned = old.keys().filter(|path| !new.contains_key(*path));
-        let paths = new.keys().filter(|path| old.get(*path) != new.get(*path)).chain(unpinned);
-        paths.filter_map(|path| OBJECTS.parse(path)).for_each(|it| restored(it.to_string()));
-        if object.home != current.home {
-            restored("node".to_owned());
-        }
+        let changes = restored_changes(current, &object, restores);
         let is_same = changes.is_empty() && object.inputs.restart == current.inputs.restart;
         if is_same && guarded.is_empty() && target.skip.is_none() && cause != RollbackCause::Failure
         {
