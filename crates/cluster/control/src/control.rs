@@ -1,4 +1,6 @@
 //! The [`Control`] handle: this node's identity, its store and read barriers.
+//!
+//! [`Control::with_stale_reads`] returns a handle that answers from the local copy without a barrier.
 
 use std::{
     collections::BTreeMap,
@@ -119,7 +121,7 @@ impl Control {
     }
 
     /// Returns a handle whose responses are masked for `role`. Node-internal reads such as
-    /// [`Control::objects`] are never masked.
+    /// [`snapshot`](crate::ObjectsHandle::snapshot) are never masked.
     #[must_use]
     pub fn for_role(&self, role: Role) -> Self {
         Self { disclosure: Disclosure::for_role(role), ..self.clone() }

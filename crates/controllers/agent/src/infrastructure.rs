@@ -39,7 +39,7 @@ pub(crate) struct Desired {
     pub(crate) unreadable: BTreeSet<ObjectKey>,
     /// Revision of the last change of a network or volume.
     pub(crate) revision: u64,
-    /// See [`smr_control::Control::last_recovery`].
+    /// See [`smr_control::NodesHandle::last_recovery`].
     pub(crate) recovery: String,
     /// Incremented to force a full check, for example when the engine comes back.
     pub(crate) engine_epoch: u64,

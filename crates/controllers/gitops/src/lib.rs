@@ -11,7 +11,7 @@
 //! and directories share their planning logic (`plan.rs`).
 //!
 //! Not here: Git itself (`smr-git`), registries (`smr-registry`), the pack format (`smr-pack`),
-//! ownership and transactions (`smr-control`).
+//! ownership (`smr-planning`), transactions (`smr-control`).
 //!
 //! Invariants: a commit with an error changes nothing; objects of other owners are never touched;
 //! volumes are never pruned; a pack that violates any node's signature policy changes nothing; no

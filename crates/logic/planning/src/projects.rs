@@ -1,8 +1,6 @@
-//! The names and object lists of Compose projects.
+//! What Compose projects add to an apply: names, lists of objects, data, steps, releases and take-overs.
 //!
-//! An apply sees only what is still in the file, so a service removed from a Compose file would
-//! keep running unnoticed. Each apply of a project therefore stores its list of objects for the
-//! next one to compare against.
+//! Here belongs what is planned for a project as a whole.
 
 pub(crate) mod data;
 pub(crate) mod left_data;

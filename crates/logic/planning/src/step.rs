@@ -29,8 +29,8 @@ pub struct Step {
     pub(crate) links: BTreeSet<ObjectKey>,
     /// If the step claims a route: the revision of [`smr_keyspace::ROUTE_CLAIM`] that it was checked at.
     pub route_claim: Option<Revision>,
-    /// The groups whose row in [`PROJECT_NAMES`] it writes. Later transactions of the request fail
-    /// once another apply has written such a row.
+    /// The groups whose row in [`smr_keyspace::PROJECT_NAMES`] it writes. Later transactions of the
+    /// request fail once another apply has written such a row.
     pub claimed_groups: Vec<String>,
 }
 

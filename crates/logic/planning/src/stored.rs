@@ -1,6 +1,6 @@
 //! What the rows say: objects and their generations, replicas, nodes and the overlay.
 //!
-//! Here belongs what reads and decodes rows for a plan, and decides nothing.
+//! Here belongs what reads rows for a plan, and the formats in which they are stored.
 
 pub(crate) mod history;
 pub(crate) mod host_reservations;

@@ -10,7 +10,7 @@
 //!
 //! # How it works
 //!
-//! **A generation** (`smr-control`, `generation_inputs.rs`) consists of a definition, the objects it looks up,
+//! **A generation** (`smr-planning`, `stored/inputs.rs`) consists of a definition, the objects it looks up,
 //! the digests of its images, and the last restart of all replicas.
 //!
 //! **Handover** ([`handover`]): the assigned node runs the replica. With stop-first, it waits

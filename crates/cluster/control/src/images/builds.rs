@@ -1,4 +1,4 @@
-//! Lists the builds that releases have pinned.
+//! Reads the builds that an apply names, and lists those that releases have pinned.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,5 @@
-//! The platforms that images are built for, which placement uses as a filter.
-//!
-//! They are stored beside a generation's digests, but are no input of its containers: learning them
-//! starts no generation.
+//! The platforms that images are built for, which placement uses as a filter, and the architectures of the
+//! nodes.
 
 use std::collections::BTreeSet;
 

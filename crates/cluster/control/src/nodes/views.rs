@@ -50,7 +50,7 @@ impl NodesHandle<'_> {
         self.control.write(vec![key.put(node)]).await
     }
 
-    /// Like [`Control::node`], but reads the local copy without a read barrier.
+    /// Like [`node`](Self::node), but reads the local copy without a read barrier.
     pub fn node_view(self, id_or_name: &str) -> Result<NodeView, Error> {
         let mut views = self.node_views()?;
         let by_name = views.iter().position(|view| view.status.name == id_or_name);

@@ -18,7 +18,8 @@ use crate::{ClaimError, Control, Error, NodesHandle};
 
 /// The requests of a restricted worker that need rows which it does not have.
 pub trait Manager: Send + Sync + 'static {
-    /// Has the manager run [`Control::claim_volumes`], and returns once the mirror has the result.
+    /// Has the manager run [`claim_volumes`](crate::DataHandle::claim_volumes), and returns once the
+    /// mirror has the result.
     fn claim_volumes<'a>(
         &'a self,
         replica: &'a ReplicaKey,

@@ -1,7 +1,7 @@
 //! The apply and patch operations.
 //!
-//! An apply is one [`ApplyRequest`], one plan (`apply/plan.rs`) and one commit, whether it comes from
-//! `smrctl`, a Docker client, a repository or a manifests directory.
+//! An apply is one [`ApplyRequest`], one plan ([`smr_planning::Planner::plan_apply`]) and one commit, whether
+//! it comes from `smrctl`, a Docker client, a repository or a manifests directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Objects: get, list, delete.
+//! Gets and lists objects, and takes the requests to delete them.
 
 use smr_keyspace::OBJECTS;
 use smr_model::{Kind, Meta, ObjectKey, Owner};

@@ -41,8 +41,8 @@ impl ProjectsHandle<'_> {
         )?)
     }
 
-    /// Like [`remove`](Self::remove), but also deletes the volumes that the directories of Compose
-    /// projects have become, and forgets their host directories.
+    /// Like [`remove`](crate::ObjectsHandle::remove), but also deletes the volumes that the directories
+    /// of Compose projects have become, and forgets their host directories.
     pub async fn remove_with_volumes(
         self,
         body: &str,

@@ -1,4 +1,4 @@
-//! Lists and removes Compose projects.
+//! Shows and removes a Compose project.
 
 use smr_keyspace::{
     DIRECTORIES, OBJECTS, PAST_RELEASES, PROJECT_NAMES, PROJECTS, ProjectName, RELEASES,

@@ -1,4 +1,5 @@
-//! Assignments of replicas to nodes. Agents and frontends read them; only the leader writes them.
+//! Assignments of replicas to nodes. Agents and frontends read them; only the leader writes them, and only
+//! within its term.
 
 use std::collections::BTreeMap;
 

@@ -32,7 +32,7 @@ impl Report {
 impl ReplicasHandle<'_> {
     /// Returns all replica statuses in key order and the read revision, from the local copy. A
     /// moving replica has a status on both nodes (see [`ReplicaStatus::node_id`]);
-    /// [`Control::replicas`] returns only the effective one.
+    /// [`list`](Self::list) returns only the effective one.
     pub async fn statuses(self) -> Result<(Revision, Vec<ReplicaStatus>), Error> {
         let found = self.control.scan(STATUSES.query())?;
         let statuses = STATUSES.readable(&found.kvs).map(|(_, status, _)| status);

@@ -1,4 +1,4 @@
-//! Replicas: statuses, details, restarts, images.
+//! Lists replicas and their images, shows one in detail, and requests restarts.
 
 use std::collections::BTreeSet;
 

@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// Maximum attempts for a request that conflicts with concurrent writes. Applies and deletes do not
-/// use [`Planner::update`]: they span transactions, and each attempt resumes where the last stopped.
+/// use `Control::update`: they span transactions, and each attempt resumes where the last stopped.
 pub const MAX_ATTEMPTS: usize = 16;
 
 /// The context of a request being planned.

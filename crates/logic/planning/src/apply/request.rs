@@ -25,7 +25,7 @@ pub struct ApplyRequest {
     pub owner: Option<Owner>,
     /// Where replicas without placement rules run.
     pub home: Home,
-    /// What must hold, or the apply fails with [`Error::Contended`].
+    /// What must hold, or the apply fails with [`Error::Contended`](crate::Error::Contended).
     pub preconditions: Vec<Precondition>,
     /// Services that get a changed secret or config only with their next update. A stack sends that
     /// next, and their previous image must not first start with the new content.

@@ -1,4 +1,4 @@
-//! The checks that protect existing data from an apply.
+//! The checks that protect existing data from an apply, and the holds that keep a second writer waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
 

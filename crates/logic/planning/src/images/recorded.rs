@@ -1,4 +1,6 @@
 //! Carries the images that agents have recorded into a rewritten record.
+//!
+//! Agents write only history entries, so the stored object lacks what they have recorded since.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! Finds the images that new services have to pull.
+//! Finds the images that new services have to pull. A service that is being renamed stays until its
+//! successor has them.
 
 use std::collections::BTreeSet;
 

@@ -16,7 +16,7 @@ use crate::{
     projects::{left_data::check_added_replicas, take_overs::TakenOver},
 };
 
-/// The result of [`Planner::fit_to_data`].
+/// The result of [`Planner::plan_data`].
 #[derive(Debug, Clone, Default)]
 pub struct ProjectData {
     /// The mounted directories by group.
@@ -52,7 +52,8 @@ fn remote_volumes(project: &DeployedProject<'_>, definitions: &[Definition]) -> 
 }
 
 impl Planner<'_> {
-    /// Like [`fit_to_data`](Self::fit_to_data), from the local copy as it is.
+    /// Changes the Compose services among `definitions` so that they mount the data that their
+    /// projects have, and share a node where they must. `is_moving_here` is `--here`.
     pub fn plan_data(
         &self,
         definitions: &mut Vec<Definition>,
@@ -185,7 +186,7 @@ impl Planner<'_> {
         Ok(data)
     }
 
-    /// Like [`fit_to_data`](Self::fit_to_data), for a patch of `stored` that adds replicas.
+    /// Like [`plan_data`](Self::plan_data), for a patch of `stored` that adds replicas.
     pub fn fit_added_replicas(
         &self,
         patched: &mut Vec<Definition>,

@@ -1,4 +1,8 @@
 //! The rows that say which objects a project has. They also put concurrent applies in order.
+//!
+//! An apply sees only what is still in the file, so a service removed from a Compose file would
+//! keep running unnoticed. Each apply of a project therefore stores its list of objects for the
+//! next one to compare against.
 
 use std::collections::{BTreeMap, BTreeSet};
 

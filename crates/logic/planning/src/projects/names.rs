@@ -79,7 +79,8 @@ fn other_deployment<'a>(
 }
 
 impl Planner<'_> {
-    /// The same from the local copy. Returns the row that gives each project its group.
+    /// Refuses a project whose group or objects belong to another deployment. Returns the row that gives
+    /// each project its group.
     pub fn claim_groups(
         &self,
         names: &[String],

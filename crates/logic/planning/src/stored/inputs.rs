@@ -5,7 +5,7 @@
 //! like any other.
 //!
 //! Changing a looked-up object writes the next generation of all its users in the same transaction.
-//! Their inputs record which version earlier generations keep, and `Control::lookups_at` gives
+//! Their inputs record which version earlier generations keep, and `Planner::lookups_at` gives
 //! agents that version. If this does not fit in one transaction, the generations are written first
 //! and wait for the version they pin.
 

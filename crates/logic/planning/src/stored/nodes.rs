@@ -1,4 +1,7 @@
-//! The members, with their names, features and machines.
+//! The members, with their names, features and machines, and the platforms of the images that they run.
+//!
+//! Platforms are stored beside a generation's digests, but are no input of its containers: learning them
+//! starts no generation.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! One view of each replica, from its assignment and statuses.
+//! One view of each replica, from its assignment and statuses, even while it moves between nodes.
 
 use std::{
     cmp::{Ordering, Reverse},
