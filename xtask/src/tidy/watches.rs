@@ -7,9 +7,9 @@ use super::{product, shown};
 /// Files that may watch the store directly: the reflector, API frontends that forward every
 /// change, and the cache of nodes, which cannot wait for a reload.
 const WATCHERS: &[&str] = &[
-    "crates/cluster/control/src/node_cache.rs",
-    "crates/cluster/control/src/reflector.rs",
-    "crates/cluster/control/src/stream.rs",
+    "crates/cluster/control/src/events/stream.rs",
+    "crates/cluster/control/src/keyspace/reflector.rs",
+    "crates/cluster/control/src/nodes/cache.rs",
     "crates/cluster/etcd/src/watch/watcher.rs",
 ];
 
