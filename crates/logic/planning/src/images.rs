@@ -2,6 +2,7 @@
 
 pub(crate) mod builds;
 pub(crate) mod digests;
+mod platforms;
 pub(crate) mod pushed;
 pub(crate) mod recorded;
 pub(crate) mod replacements;
