@@ -3,11 +3,11 @@
 //! Here belongs what stores such a request, in one transaction with its event. `smr-operations` decides, and
 //! `smr-leader` and `smr-agent` carry it out.
 
-pub(crate) mod backups;
 pub(crate) mod copies;
 pub(crate) mod forget;
 pub(crate) mod jobs;
 pub(crate) mod node_volumes;
+pub(crate) mod operations;
 pub(crate) mod plans;
 pub(crate) mod volume_placement;
 pub(crate) mod volumes;

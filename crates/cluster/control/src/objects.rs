@@ -6,7 +6,7 @@
 pub(crate) mod apply;
 pub(crate) mod delete;
 pub(crate) mod documents;
-pub(crate) mod encryption;
+pub(crate) mod encrypt_old_records;
 pub(crate) mod hazards;
 pub(crate) mod history;
 pub(crate) mod in_use;

@@ -1,4 +1,4 @@
-//! New generations from an existing definition: rolling restarts and changes in place.
+//! New generations from an existing definition: rolling restarts, also with newer images, and changes in place.
 
 use smr_keyspace::OBJECTS;
 use smr_model::{Definition, Kind, ObjectKey, ReplicaKey};

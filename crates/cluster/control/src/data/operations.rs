@@ -1,4 +1,4 @@
-//! Stores requests to back up, check and restore data, and lists what has become of them.
+//! Stores requests to move, restore and list data, and lists all operations. Backups and checks are jobs (`jobs.rs`).
 
 use std::collections::BTreeSet;
 
