@@ -3,19 +3,22 @@
 
 mod bind_attempts;
 mod http;
+mod inputs;
 mod ports;
 mod proxy_routes;
 mod proxy_threads;
+mod route_health;
 mod route_relays;
 mod taken_ports;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use smr_agent::{EngineStatus, HostPorts, Networks};
-use smr_control::{Reflector, Report};
+use smr_certificates::Served;
+use smr_control::Report;
 use smr_endpoints::LocalEndpoints;
 use smr_engine::Network;
-use smr_ingress::{Exposures, FailingRoutes, LocalState, Outages, Plan, Planner, RequestCounts};
+use smr_ingress::{Exposures, LocalState, Outages, Plan, Planner};
 use smr_mesh::{HostPort, NodeNumber, PortRouting, TransitPath};
 use smr_model::{Event, Kind, ObjectKey, TroubleSubject};
 use smr_proxy::Health;
@@ -23,7 +26,12 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::taken_ports::TakenPorts;
-use self::{http::HttpServer, ports::PublishedPorts, route_relays::RouteRelays};
+use self::{
+    http::HttpServer,
+    inputs::{Inputs, Sources},
+    ports::PublishedPorts,
+    route_health::RouteHealth,
+};
 use crate::{AppliedRevisions, NetworkContext, services::bridge_name};
 
 /// The delay before retrying a port that was in use or a rule that was rejected.
@@ -32,8 +40,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const STARTUP_WAIT: Duration = Duration::from_secs(5);
 /// The time to accept the connections that the kernel queued before their port was paused.
 const BACKLOG_WAIT: Duration = Duration::from_millis(200);
-/// How often the proxy's counts of failed requests are read.
-const OUTCOME_INTERVAL: Duration = Duration::from_secs(5);
 /// The most services that the trouble of one port names, which bounds the size of a report.
 const MAX_NAMED_SERVICES: usize = 100;
 
@@ -51,168 +57,178 @@ pub(crate) struct Ingress {
     pub(crate) stop: CancellationToken,
 }
 
+/// What the loop keeps between plans.
+struct State {
+    started: Instant,
+    planner: Planner,
+    outages: Outages,
+    ports: PublishedPorts,
+    http: HttpServer,
+    route_health: RouteHealth,
+}
+
+/// The last plan.
+struct Planned {
+    inputs: Inputs,
+    /// When the same inputs need another plan, because a drain ends or a failure is retried.
+    expires_at: Option<Instant>,
+    /// Whether the kernel rejected it, and still has the rules of an earlier plan.
+    has_stale_rules: bool,
+}
+
+impl Planned {
+    fn is_valid_for(&self, inputs: &Inputs) -> bool {
+        self.inputs == *inputs && self.expires_at.is_none_or(|at| Instant::now() < at)
+    }
+}
+
 impl Ingress {
     /// Runs until the node stops. The kernel rules remain afterwards, so that connections survive.
+    /// Drains on other nodes therefore wait for the next process.
     pub(crate) async fn run(mut self) {
-        let mut ports = PublishedPorts::new(&self.context);
-        let mut http = HttpServer::new(&self.context);
+        let ports = PublishedPorts::new(&self.context);
+        let http = HttpServer::new(&self.context);
         let _ = self.applied.proxy.set(http.proxy.clone());
+        let mut state = State {
+            started: Instant::now(),
+            planner: Planner::new(self.context.control.node_id()),
+            outages: Outages::default(),
+            route_health: RouteHealth::new(http.proxy.clone(), Arc::clone(&self.context.shared)),
+            ports,
+            http,
+        };
+
         let stop = self.stop.clone();
-        stop.run_until_cancelled(self.follow(&mut ports, &mut http)).await;
-        self.applied.ingress.set_stopped();
+        stop.run_until_cancelled(self.follow(&mut state)).await;
+        drop(state.route_health);
+
         // A closed socket refuses clients. Drop their SYNs instead, so that they retransmit and
         // reach the next process.
-        if ports.pause(http.ports()).await {
+        if state.ports.pause(state.http.ports()).await {
             tokio::time::sleep(BACKLOG_WAIT).await;
         }
-        http.shutdown().await;
+        state.http.shutdown().await;
     }
 
-    async fn follow(&mut self, ports: &mut PublishedPorts, http: &mut HttpServer) {
-        let (control, shared) = (self.context.control.clone(), Arc::clone(&self.context.shared));
-        let (mut transit, mut unreachable) =
-            (shared.watch_transit_path(), shared.unreachable_nodes());
-        let mut exposures = Exposures::default();
-        let mut changes = Reflector::for_cache::<Exposures>(control.store())
-            .without(control.objects().withheld());
-        let mut planner = Planner::new(control.node_id());
-
-        let mut outages = Outages::default();
-        let mut failing_routes = FailingRoutes::default();
-        let mut probes = tokio::task::JoinSet::new();
-        let mut checks = tokio::task::JoinSet::new();
-        let mut outcome_ticks = tokio::time::interval(OUTCOME_INTERVAL);
-        outcome_ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-
-        let mut certificates = smr_certificates::watch_served(control.clone(), self.stop.clone());
-        let (mut relays, mut relay_changes) =
-            (RouteRelays::default(), RouteRelays::changes(&control));
-        relay_changes.changed().await;
-        relays.update(&control);
-
-        let started = Instant::now();
-        changes.update(&mut exposures).await;
-        if !exposures.is_empty() {
-            let _ = tokio::time::timeout(STARTUP_WAIT, async {
-                // After a reboot, the stored addresses of local replicas are outdated until the engine answers.
-                let _ = self.engine.wait_for(|status| *status != EngineStatus::Unknown).await;
-                let _ = self.networks.wait_for(|networks| !networks.is_empty()).await;
-                let _ = transit
-                    .wait_for(|it| it.is_some() || !self.context.config.overlay.enabled)
-                    .await;
-                let _ = certificates.wait_for(|served| served.revision > 0).await;
-            })
-            .await;
+    async fn follow(&mut self, state: &mut State) {
+        let mut certificates =
+            smr_certificates::watch_served(self.context.control.clone(), self.stop.clone());
+        let mut sources = Sources::new(self);
+        sources.load().await;
+        if !sources.exposures.is_empty() {
+            let known = self.wait_for_host(&mut sources, &mut certificates);
+            let _ = tokio::time::timeout(STARTUP_WAIT, known).await;
         }
 
-        let (mut is_outdated, mut wake_at) = (true, None);
+        let mut last: Option<Planned> = None;
         loop {
-            let local = Arc::clone(&self.local.borrow_and_update());
-            if exposures.take_changed() || is_outdated {
-                let networks = self.networks.borrow_and_update().clone();
-                let transit = transit.borrow_and_update().clone();
-                let unreachable = unreachable.borrow_and_update().clone();
-                let state = LocalState {
-                    endpoints: &local,
-                    networks: &by_gateway_priority(&networks),
-                    has_overlay: transit.is_some(),
-                    unreachable: &unreachable,
-                    now: started.elapsed(),
-                };
-
-                let mut plan = planner.plan(&exposures, &state);
-                relays.rewrite(&mut plan, http.configured_ports(), &unreachable);
-                http.proxy.set_relays(relays.workers.clone());
-                let dead = dead_nodes(&exposures, transit.as_ref(), &unreachable);
-                let docker_ports = self.docker_ports.borrow_and_update().clone();
-                self.taken_ports.update(&exposures, &docker_ports);
-
-                // Start the proxy first: the new rules unpause the ports that the previous process
-                // paused.
-                http.set_certificates(&certificates.borrow_and_update());
-                let lacks_overlay = self.context.config.overlay.enabled && transit.is_none();
-                http.proxy.set_health(if exposures.is_drained(control.node_id()) {
-                    Health::Drained
-                } else if smr_ingress::is_isolated(&plan.routes, &unreachable, lacks_overlay) {
-                    Health::Isolated
-                } else {
-                    Health::Ready
-                });
-                let mut status = http.apply(&plan, &docker_ports);
-
-                let down_after =
-                    exposures.down_after().unwrap_or(self.context.config.cluster.down_after);
-                let (mut lost, next_loss) =
-                    outages.update(&unreachable, down_after, started.elapsed());
-                // The overlay notices an outage late on an idle link, and while it tries a relay.
-                lost.extend(exposures.silent_nodes().union(&dead));
-                http.abandon_replicas(&unreachable, &lost);
-
-                let routing = self.routing(&plan, transit, &networks);
-                status.merge(ports.apply(&plan, routing, &docker_ports).await);
-                ports.reset_connections_to(dead);
-
-                let retry_at = status.needs_retry.then(|| Instant::now() + RETRY_DELAY);
-                let due = plan.expires_at.into_iter().chain(next_loss).map(|at| started + at);
-                wake_at = due.chain(retry_at).min();
-
-                status.problems.extend(plan.problems.iter().cloned());
-                shared.set_problems("ingress", status.problems);
-                shared.set_ports(status.ports);
-                shared.set_troubles("ports", status.unserved_ports);
-
-                // Count first, so that a new backend is not blamed for requests that it has not handled.
-                count_requests(&mut failing_routes, http, started.elapsed());
-                failing_routes.set_routes(&plan);
-                shared.set_troubles("routes", failing_routes.failing(started.elapsed()).collect());
-
-                self.record(status.events);
-                self.applied.exposed_objects.send_replace(plan.objects);
+            let inputs = sources.read();
+            let planned = if let Some(valid) = last.take().filter(|it| it.is_valid_for(&inputs)) {
+                valid
+            } else {
+                state.http.set_certificates(&certificates.borrow_and_update());
+                self.apply(state, &sources.exposures, inputs).await
+            };
+            if !planned.has_stale_rules {
+                let version = planned.inputs.local.version;
+                self.applied.ingress.set_applied(version, sources.exposures.revision());
             }
 
-            self.applied.ingress.set_applied(local.version, exposures.revision());
-            is_outdated = tokio::select! {
-                () = changes.update(&mut exposures) => false,
-                Ok(()) = self.local.changed() => !exposures.is_empty(),
-                () = relay_changes.changed() => relays.update(&control),
-                Ok(()) = self.networks.changed() => true,
-                Ok(()) = self.docker_ports.changed() => true,
-                Ok(()) = transit.changed() => true,
-                Ok(()) = unreachable.changed() => true,
+            let expires_at = planned.expires_at;
+            last = Some(planned);
+            tokio::select! {
+                () = sources.changed() => {}
+                () = tokio::time::sleep_until(expires_at.unwrap_or(state.started)), if expires_at.is_some() => {}
+                () = state.ports.wait_for_drift() => last = None,
                 Ok(()) = certificates.changed() => {
-                    http.set_certificates(&certificates.borrow_and_update());
-                    false
+                    state.http.set_certificates(&certificates.borrow_and_update());
                 }
-                () = tokio::time::sleep_until(wake_at.unwrap_or(started)), if wake_at.is_some() => true,
-                () = ports.wait_for_drift() => true,
-                _ = outcome_ticks.tick(), if !failing_routes.is_empty() => {
-                    count_requests(&mut failing_routes, http, started.elapsed());
-                    shared.set_troubles("routes", failing_routes.failing(started.elapsed()).collect());
-                    for key in failing_routes.take_due_probes(started.elapsed()) {
-                        probes.spawn(probe(http.proxy.clone(), key));
-                    }
-                    if failing_routes.begin_check(started.elapsed()) {
-                        let proxy = http.proxy.clone();
-                        checks.spawn(async move { proxy.check_routes(None).await });
-                    }
-                    false
-                }
-                Some(checked) = checks.join_next() => {
-                    record_checks(&mut failing_routes, &checked.unwrap_or_default(), started.elapsed());
-                    false
-                }
-                Some(probed) = probes.join_next() => {
-                    if let Ok(Some(key)) = probed {
-                        failing_routes.record_failed_probe(&key, started.elapsed());
-                    }
-                    false
-                }
-                problems = http.proxy.problems() => {
+                () = state.route_health.step() => {}
+                problems = state.http.proxy.problems() => {
                     self.record(problems.into_iter().filter_map(failure_event).collect());
-                    false
                 }
-            };
+            }
         }
+    }
+
+    /// Waits until a plan would be as good as the rules of the previous process.
+    async fn wait_for_host(
+        &mut self,
+        sources: &mut Sources,
+        certificates: &mut watch::Receiver<Arc<Served>>,
+    ) {
+        let has_overlay = self.context.config.overlay.enabled;
+        // After a reboot, the stored addresses of local replicas are outdated until the engine answers.
+        let _ = self.engine.wait_for(|status| *status != EngineStatus::Unknown).await;
+        let _ = sources.networks.wait_for(|networks| !networks.is_empty()).await;
+        let _ = sources.transit.wait_for(|it| it.is_some() || !has_overlay).await;
+        let _ = certificates.wait_for(|served| served.revision > 0).await;
+    }
+
+    /// Makes a plan, and applies it to the proxy and the kernel.
+    async fn apply(&self, state: &mut State, exposures: &Exposures, inputs: Inputs) -> Planned {
+        let State { started, planner, outages, ports, http, route_health } = state;
+        let started = *started;
+        let Inputs { local, networks, docker_ports, transit, unreachable, relays, .. } = &inputs;
+        let mut plan = planner.plan(
+            exposures,
+            &LocalState {
+                endpoints: local,
+                networks: &by_gateway_priority(networks),
+                has_overlay: transit.is_some(),
+                unreachable,
+                now: started.elapsed(),
+            },
+        );
+        relays.rewrite(&mut plan, http.configured_ports(), unreachable);
+        self.taken_ports.update(exposures, docker_ports);
+
+        // Start the proxy first: the new rules unpause the ports that the previous process paused.
+        http.proxy.set_relays(relays.workers.clone());
+        http.proxy.set_health(self.health(exposures, &inputs, &plan));
+        let mut status = http.apply(&plan, docker_ports);
+
+        let dead = dead_nodes(exposures, transit.as_ref(), unreachable);
+        let down_after = inputs.down_after.unwrap_or(self.context.config.cluster.down_after);
+        let (mut lost, next_loss) = outages.update(unreachable, down_after, started.elapsed());
+        // The overlay notices an outage late on an idle link, and while it tries a relay.
+        lost.extend(exposures.silent_nodes().union(&dead));
+        http.abandon_replicas(unreachable, &lost);
+
+        let routing = self.routing(&plan, transit.clone(), networks);
+        status.merge(ports.apply(&plan, routing, docker_ports).await);
+        ports.reset_connections_to(dead);
+        route_health.set_routes(&plan);
+
+        let retry_at = status.needs_retry.then(|| Instant::now() + RETRY_DELAY);
+        let due = plan.expires_at.into_iter().chain(next_loss).map(|at| started + at);
+        let expires_at = due.chain(retry_at).min();
+        let has_stale_rules = status.has_stale_rules;
+        self.publish(status, plan);
+        Planned { inputs, expires_at, has_stale_rules }
+    }
+
+    /// Returns what the proxy tells load balancers.
+    fn health(&self, exposures: &Exposures, inputs: &Inputs, plan: &Plan) -> Health {
+        let lacks_overlay = self.context.config.overlay.enabled && inputs.transit.is_none();
+        if exposures.is_drained(self.context.control.node_id()) {
+            Health::Drained
+        } else if smr_ingress::is_isolated(&plan.routes, &inputs.unreachable, lacks_overlay) {
+            Health::Isolated
+        } else {
+            Health::Ready
+        }
+    }
+
+    fn publish(&self, mut status: Status, plan: Plan) {
+        let shared = &self.context.shared;
+        status.problems.extend(plan.problems);
+        shared.set_problems("ingress", status.problems);
+        shared.set_ports(status.ports);
+        shared.set_troubles("ports", status.unserved_ports);
+
+        self.record(status.events);
+        self.applied.exposed_objects.send_replace(plan.objects);
     }
 
     /// Stores events in the background, because rules must not wait for a quorum.
@@ -268,6 +284,8 @@ struct Status {
     unserved_ports: Vec<(TroubleSubject, String)>,
     /// Whether a problem may go away without any event that this node sees.
     needs_retry: bool,
+    /// See [`Planned::has_stale_rules`].
+    has_stale_rules: bool,
 }
 
 impl Status {
@@ -277,6 +295,7 @@ impl Status {
         self.events.extend(other.events);
         self.unserved_ports.extend(other.unserved_ports);
         self.needs_retry |= other.needs_retry;
+        self.has_stale_rules |= other.has_stale_rules;
     }
 
     /// Adds an event reporting that another program uses a port of a `containers` object.
@@ -299,36 +318,6 @@ impl Status {
         self.problems.push(problem);
         self.needs_retry = true;
     }
-}
-
-fn count_requests(routes: &mut FailingRoutes, http: &HttpServer, now: Duration) {
-    for it in http.proxy.take_outcomes() {
-        let service = it.object.strip_prefix("containers/").unwrap_or_default();
-        let counts =
-            RequestCounts { served: it.served, failed: it.failed, unreachable: it.unreachable };
-        match &it.replica {
-            Some(replica) => {
-                routes.record_replica(service, (&it.route, replica), counts, &it.cause, now)
-            }
-            None => routes.record(service, &it.route, counts, &it.cause, now),
-        }
-    }
-}
-
-fn record_checks(routes: &mut FailingRoutes, checks: &[smr_proxy::RouteCheck], now: Duration) {
-    let refused = checks.iter().filter_map(|check| {
-        let smr_proxy::Finding::Refused(cause) = check.finding else { return None };
-        let service = check.object.strip_prefix("containers/")?.to_owned();
-        Some(((service, format!("{}{}", check.host, check.path)), cause.to_owned()))
-    });
-
-    let is_complete = checks.iter().all(|check| check.finding != smr_proxy::Finding::Unanswered);
-    routes.record_check(refused.collect(), is_complete, now);
-}
-
-/// Requests the first page of a service's route, and returns both names if that fails.
-async fn probe(proxy: smr_proxy::Proxy, key: (String, String)) -> Option<(String, String)> {
-    proxy.probe_fails(&format!("containers/{}", key.0), &key.1).await.then_some(key)
 }
 
 fn failure_event(problem: smr_proxy::Problem) -> Option<Event> {

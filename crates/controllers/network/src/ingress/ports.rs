@@ -30,6 +30,8 @@ pub(super) struct PublishedPorts {
     attempts: BindAttempts,
     /// The last routing configuration for the kernel.
     routing: PortRouting,
+    /// Whether the last rules that the kernel accepted forward anything.
+    has_rules: bool,
     /// The dead nodes whose connections have been reset.
     dead: BTreeSet<u64>,
 }
@@ -42,6 +44,7 @@ impl PublishedPorts {
             relays: BTreeMap::new(),
             attempts: BindAttempts::default(),
             routing: PortRouting::default(),
+            has_rules: false,
             dead: BTreeSet::new(),
         }
     }
@@ -74,10 +77,14 @@ impl PublishedPorts {
         }
         self.routing = routing;
         match self.ensure_rules().await {
-            Ok(warnings) => status.problems.extend(warnings),
+            Ok(warnings) => {
+                self.has_rules = !self.routing.ports.is_empty();
+                status.problems.extend(warnings);
+            }
             // A node that lacks the privileges cannot have created rules that need removing.
-            Err(_) if plan.objects.is_empty() => {}
+            Err(_) if plan.objects.is_empty() && !self.has_rules => {}
             Err(error) => {
+                status.has_stale_rules = self.has_rules;
                 status.add_temporary_problem(format!(
                     "replicas do not see the addresses of clients, and those on other nodes may be unreachable: {error}"
                 ));

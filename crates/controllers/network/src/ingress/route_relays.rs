@@ -33,9 +33,9 @@ impl RouteRelays {
         control.reflector([MEMBERS.range(), HEALTH.range(), SUBNETS.range(), own])
     }
 
-    /// Reads the local copy, and returns whether anything has changed.
-    pub(super) fn update(&mut self, control: &Control) -> bool {
-        let Ok(state) = control.network().state() else { return false };
+    /// Reads the local copy.
+    pub(super) fn update(&mut self, control: &Control) {
+        let Ok(state) = control.network().state() else { return };
         let mut new = Self { is_relay: !control.nodes().is_manager_or_edge(), ..Self::default() };
         for (subnet, lease) in state.leases.iter().filter(|(_, it)| it.network().is_none()) {
             let Some(member) = lease.node().and_then(|id| control.nodes().member(id).ok()?) else {
@@ -53,7 +53,7 @@ impl RouteRelays {
                 new.managers.push((member.id, address));
             }
         }
-        std::mem::replace(self, new) != *self
+        *self = new;
     }
 
     /// On a relay, replaces the plan's routes with relays of `ports`.
