@@ -338,7 +338,8 @@ impl Service for NodeService {
     async fn wait_for_dns_revision(&self, _: u64, revision: u64) -> u64 {
         match self.dns_revisions.get() {
             Some(names) => names.wait_for_revision(revision).await,
-            None => u64::MAX,
+            // The node is starting, and the kernel still has the rules of its previous process.
+            None => 0,
         }
     }
 

@@ -185,8 +185,8 @@ impl std::fmt::Debug for OwnWorkers {
 
 #[async_trait::async_trait]
 impl smr_network::OwnWorkers for OwnWorkers {
-    async fn wait_for_revision(&self, revision: u64) {
-        self.0.wait_for_revision(revision).await;
+    async fn wait_for_revision(&self, revision: u64) -> bool {
+        self.0.wait_for_revision(revision).await
     }
 
     async fn wait_for_requests(&self, replica: &str) -> bool {

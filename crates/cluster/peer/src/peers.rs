@@ -276,8 +276,8 @@ impl Peers {
         decode(via, &bytes, "a probe result")
     }
 
-    /// Waits until the DNS answers of node `target` reflect at least `revision`, and returns the
-    /// revision they reflect.
+    /// Waits briefly until the DNS answers and rules of node `target` reflect at least `revision`, and
+    /// returns the revision they reflect.
     pub async fn wait_for_dns_revision(
         &self,
         target: u64,

@@ -79,8 +79,8 @@ pub trait Service: Send + Sync + 'static {
     /// Checks whether this node can reach `target`; see [`crate::Peers::reach`].
     async fn probe(&self, from: u64, target: u64) -> ProbeResult;
 
-    /// Waits up to about a second until this node's DNS answers reflect at least `revision`, and
-    /// returns the revision they reflect. A node that serves no DNS is always up to date.
+    /// Waits up to two seconds until the DNS answers and rules of this node and its workers reflect at
+    /// least `revision`, and returns the revision they reflect. A node without any is always up to date.
     async fn wait_for_dns_revision(&self, _from: u64, _revision: u64) -> u64 {
         u64::MAX
     }

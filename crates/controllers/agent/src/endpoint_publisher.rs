@@ -4,40 +4,17 @@
 //! still pointed to it. So its addresses are withdrawn first, and the stop waits, with a timeout,
 //! until the withdrawal has propagated.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use smr_endpoints::{Condition, ExposedPorts, LocalEndpoints};
 use smr_model::{ReplicaKey, ReplicaStatus};
 use smr_reconcile::{Action, ActionKind};
 use tokio::sync::watch;
 
-use crate::reporter::StoredPosition;
-
-/// How long a stop waits for the withdrawal to be stored, which cannot happen without a quorum.
-const STORE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// A container that is about to stop and has been removed from this node's endpoints.
-#[derive(Debug, Clone)]
-pub struct Withdrawn {
-    /// The replica.
-    pub replica: ReplicaKey,
-    /// The addresses it was serving on.
-    pub addresses: Vec<IpAddr>,
-    /// The number of the [`LocalEndpoints`] update that removed them.
-    pub sequence: u64,
-    /// The keyspace revision at which other nodes see the withdrawal; `None` if it could not be
-    /// stored.
-    pub revision: Option<u64>,
-    /// The container's grace period, which also limits the wait for its open requests.
-    pub stop_timeout: Duration,
-}
-
-/// A hook into the network layer that waits for a withdrawal to propagate.
-#[async_trait::async_trait]
-pub trait DrainBarrier: Send + Sync {
-    /// Resolves when no client is directed to the container any more, or after a timeout.
-    async fn drained(&self, withdrawn: Withdrawn);
-}
+use crate::{
+    drain::{Drain, DrainBarrier, Withdrawn},
+    reporter::StoredPosition,
+};
 
 /// The publisher of this node's replica endpoints.
 pub(crate) struct EndpointPublisher {
@@ -45,32 +22,16 @@ pub(crate) struct EndpointPublisher {
     drain_barrier: Option<Arc<dyn DrainBarrier>>,
     stored: watch::Sender<StoredPosition>,
     sequence: u64,
-    /// By replica, the number of the last report that withdrew addresses, and those addresses.
-    /// Clients may still be directed to them.
-    withdrawn: BTreeMap<ReplicaKey, (u64, Vec<IpAddr>)>,
+    /// The last withdrawal of each replica. Clients may still be directed to its addresses.
+    withdrawn: BTreeMap<ReplicaKey, Withdrawal>,
 }
 
-/// A pending drain that a stop must wait for.
-pub(crate) struct Drain {
-    drain_barrier: Arc<dyn DrainBarrier>,
-    stored: watch::Receiver<StoredPosition>,
-    withdrawn: Withdrawn,
-}
-
-impl Drain {
-    /// Waits until the container's addresses are no longer advertised.
-    pub(crate) async fn wait(mut self) {
-        let sequence = self.withdrawn.sequence;
-        let is_stored = self.stored.wait_for(|(last_sequence, _)| *last_sequence >= sequence);
-        self.withdrawn.revision = match tokio::time::timeout(STORE_TIMEOUT, is_stored).await {
-            Ok(Ok(stored)) => {
-                let (_, revision) = *stored;
-                Some(revision)
-            }
-            _ => None,
-        };
-        self.drain_barrier.drained(self.withdrawn).await;
-    }
+struct Withdrawal {
+    /// The number of the report that withdrew the addresses.
+    sequence: u64,
+    addresses: Vec<IpAddr>,
+    /// Whether an action has begun to wait for it.
+    is_draining: bool,
 }
 
 impl EndpointPublisher {
@@ -132,7 +93,8 @@ impl EndpointPublisher {
         if status.is_none() {
             self.withdrawn.remove(key);
         } else if let Some(addresses) = removed {
-            self.withdrawn.insert(key.clone(), (sequence, addresses));
+            self.withdrawn
+                .insert(key.clone(), Withdrawal { sequence, addresses, is_draining: false });
         }
         sequence
     }
@@ -159,28 +121,29 @@ impl EndpointPublisher {
 
     /// Returns the drain that must finish before this action starts, if the action stops
     /// containers.
-    pub(crate) fn drain(&self, key: &ReplicaKey, action: &Action) -> Option<Drain> {
+    pub(crate) fn drain(&mut self, key: &ReplicaKey, action: &Action) -> Option<Drain> {
         let (Action::Stop { timeout, .. }
         | Action::RemoveOld { timeout, .. }
         | Action::Remove { timeout, .. }) = action
         else {
             return None;
         };
-        let (sequence, addresses) = self.withdrawn.get(key)?.clone();
-        let drain_barrier = self.drain_barrier.clone()?;
+        let withdrawal = self.withdrawn.get_mut(key)?;
+        withdrawal.is_draining = true;
         let withdrawn = Withdrawn {
             replica: key.clone(),
-            addresses,
-            sequence,
-            revision: None,
+            addresses: withdrawal.addresses.clone(),
+            sequence: withdrawal.sequence,
             stop_timeout: *timeout,
+            stored: self.stored.subscribe(),
         };
-        Some(Drain { drain_barrier, stored: self.stored.subscribe(), withdrawn })
+        Some(Drain { barrier: self.drain_barrier.clone()?, withdrawn })
     }
 
-    /// Clears the withdrawal once an action that stops containers has finished.
+    /// Clears the withdrawal once an action that stops containers has finished. One that was made
+    /// during the action concerns another container, and stays for the next stop.
     pub(crate) fn action_finished(&mut self, key: &ReplicaKey, kind: ActionKind) {
-        if stops_containers(kind) {
+        if stops_containers(kind) && self.withdrawn.get(key).is_some_and(|it| it.is_draining) {
             self.withdrawn.remove(key);
         }
     }
@@ -188,4 +151,26 @@ impl EndpointPublisher {
 
 fn stops_containers(kind: ActionKind) -> bool {
     matches!(kind, ActionKind::Stop | ActionKind::RemoveOld | ActionKind::Remove)
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_withdrawal_during_the_stop_of_another_container_is_kept() {
+        let key = ReplicaKey::new("shop", "web", 1);
+        let mut publisher =
+            EndpointPublisher::new(std::iter::empty(), None, watch::channel((0, 0)).0);
+        let mut status = ReplicaStatus::new(key.clone(), "n1", 1, Timestamp::UNIX_EPOCH);
+        status.serving.insert("cluster".to_owned(), "10.0.0.2".to_owned());
+        publisher.publish(&key, Some(&status));
+        status.serving.clear();
+        publisher.publish(&key, Some(&status));
+
+        publisher.action_finished(&key, ActionKind::RemoveOld);
+        assert!(publisher.withdrawn.contains_key(&key));
+    }
 }

@@ -18,6 +18,8 @@ pub(crate) type StoredPosition = (u64, u64);
 pub(crate) enum Item {
     /// A report to store, with an increasing sequence number.
     Report { report: ReplicaReport, sequence: u64 },
+    /// An event that belongs to no change of a status.
+    Event(Box<Event>),
     /// All changes up to this revision are processed, and the resulting reports precede this item.
     Settled(u64),
 }
@@ -51,6 +53,7 @@ impl Batch {
                 self.events.extend(report.events);
                 self.statuses.insert(report.key, report.status);
             }
+            Item::Event(event) => self.events.push(*event),
             Item::Settled(revision) => self.settled = self.settled.max(revision),
         }
     }

@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::timeout};
 
-/// The maximum time to wait for all components to catch up.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a question waits for a positive answer. A caller that has more time asks again.
+pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(1);
 
 /// The state that one component has applied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -41,7 +41,8 @@ impl Progress {
         self.0.send_replace(Applied { local_version, revision });
     }
 
-    /// Marks the component as stopped, so that callers no longer wait for it.
+    /// Marks the component as stopped, so that callers no longer wait for it. This is wrong for one
+    /// whose kernel rules remain, because they go on sending clients.
     pub(crate) fn set_stopped(&self) {
         self.0.send_replace(Applied::MAX);
     }
@@ -72,8 +73,8 @@ pub struct AppliedRevisions {
 /// container.
 #[async_trait::async_trait]
 pub trait OwnWorkers: Send + Sync + std::fmt::Debug {
-    /// Waits up to a second until their DNS and rules reflect `revision`.
-    async fn wait_for_revision(&self, revision: u64);
+    /// Waits briefly until their DNS and rules reflect `revision`. Returns whether they do.
+    async fn wait_for_revision(&self, revision: u64) -> bool;
 
     /// See [`AppliedRevisions::wait_for_requests`].
     async fn wait_for_requests(&self, replica: &str) -> bool;
@@ -104,36 +105,51 @@ impl AppliedRevisions {
         let _ = self.workers.set(workers);
     }
 
-    pub(crate) async fn wait_for_workers(&self, revision: u64) {
-        if let Some(workers) = self.workers.get() {
-            workers.wait_for_revision(revision).await;
-        }
-    }
-
     fn components(&self) -> [&Progress; 3] {
         [&self.dns, &self.services, &self.ingress]
     }
 
-    /// Waits up to a second for all components to apply `revision`. Returns the revision that all
-    /// have reached.
+    /// Waits briefly for all components and this node's workers to apply `revision`. Returns the
+    /// revision that the components have reached, but less than `revision` if a worker is behind.
     pub async fn wait_for_revision(&self, revision: u64) -> u64 {
-        let own = self.wait_for_all(|applied| applied.revision >= revision);
-        tokio::join!(own, self.wait_for_workers(revision));
-        self.components().map(|it| it.0.borrow().revision).into_iter().min().unwrap_or_default()
+        let own = async {
+            let caught_up = self.wait_for_all(|applied| applied.revision >= revision);
+            let _ = timeout(ANSWER_WAIT, caught_up).await;
+        };
+        let of_workers = async {
+            let Some(workers) = self.workers.get() else { return true };
+            workers.wait_for_revision(revision).await
+        };
+        let ((), have_workers_applied) = tokio::join!(own, of_workers);
+
+        let reached = self.components().map(|it| it.0.borrow().revision);
+        let reached = reached.into_iter().min().unwrap_or_default();
+        if have_workers_applied { reached } else { reached.min(revision.saturating_sub(1)) }
     }
 
-    /// Waits up to a second for all components to apply this version of the local endpoints.
+    /// Waits up to a second for the requests that this node's proxy has open at a withdrawn
+    /// container of the replica with this name. Returns whether they have ended.
+    pub async fn wait_for_requests(&self, replica: &str) -> bool {
+        let own = async {
+            let Some(proxy) = self.proxy.get() else { return true };
+            timeout(ANSWER_WAIT, proxy.wait_for_requests(replica)).await.is_ok()
+        };
+        let of_workers = async {
+            let Some(workers) = self.workers.get() else { return true };
+            workers.wait_for_requests(replica).await
+        };
+        tokio::join!(own, of_workers) == (true, true)
+    }
+
+    /// Waits for all components to apply this version of the local endpoints.
     pub(crate) async fn wait_for_local(&self, version: u64) {
         self.wait_for_all(|applied| applied.local_version >= version).await;
     }
 
     async fn wait_for_all(&self, is_new: impl Fn(&Applied) -> bool) {
-        let caught_up = async {
-            for component in self.components() {
-                component.wait_for(&is_new).await;
-            }
-        };
-        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await;
+        for component in self.components() {
+            component.wait_for(&is_new).await;
+        }
     }
 }
 
@@ -152,5 +168,26 @@ mod tests {
         answered.services.set_stopped();
         assert_eq!(answered.wait_for_revision(5).await, 7);
         assert_eq!(AppliedRevisions::new(false, false).wait_for_revision(9).await, u64::MAX);
+    }
+
+    #[derive(Debug)]
+    struct LateWorkers;
+
+    #[async_trait::async_trait]
+    impl OwnWorkers for LateWorkers {
+        async fn wait_for_revision(&self, _: u64) -> bool {
+            false
+        }
+
+        async fn wait_for_requests(&self, _: &str) -> bool {
+            true
+        }
+    }
+
+    #[tokio::test]
+    async fn a_manager_is_behind_while_one_of_its_workers_is() {
+        let manager = AppliedRevisions::new(false, false);
+        manager.set_workers(Arc::new(LateWorkers));
+        assert_eq!(manager.wait_for_revision(9).await, 8);
     }
 }

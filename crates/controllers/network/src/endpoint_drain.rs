@@ -1,28 +1,33 @@
-//! Drains a container before it is stopped: waits until no node sends clients to it, its
-//! connections are idle, and no proxy has a request open at it.
+//! Drains a container before it is stopped: waits until no node sends clients to it
+//! ([`withdrawal`]), its connections are idle, and no proxy has a request open at it.
 
-use std::{net::IpAddr, time::Duration};
+mod withdrawal;
+
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use futures_util::future::join_all;
-use smr_agent::Withdrawn;
+use smr_agent::{Drained, Missing, Withdrawn};
 use smr_control::Control;
-use smr_host_net::has_busy_connections;
+use smr_host_net::connection_activity;
+use smr_ingress::DRAIN_TIME;
 use smr_model::Health;
 use smr_peer::Peers;
+use tokio::time::{Instant, timeout};
 
-use crate::{AppliedRevisions, error_chain::error_chain};
+use self::withdrawal::{Answer, Nodes};
+use crate::{AppliedRevisions, applied_revisions::ANSWER_WAIT, error_chain::error_chain};
 
-/// The maximum time that a stop waits for near nodes.
-const PEER_TIMEOUT: Duration = Duration::from_millis(1000);
+/// The time for a withdrawal to reach all nodes if they are near. It covers a slow commit, and a
+/// restart of a node that is too short to mark it down.
+const WITHDRAWAL_TIME: Duration = Duration::from_secs(7);
 /// The maximum time that a stop waits for busy connections.
 const IDLE_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The polling interval; the kernel sends no notification when a connection becomes idle.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a node must be without a leader to conclude that this is more than an election.
+const ELECTION_TIME: Duration = Duration::from_secs(1);
 
-/// How long one question about open requests waits for them to end.
-const REQUEST_WAIT: Duration = Duration::from_secs(1);
-
-/// The implementation of `smr_agent::DrainBarrier`, which queries the other nodes.
+/// The implementation of `smr_agent::DrainBarrier`, which queries the nodes.
 pub(crate) struct DrainBarrier {
     pub(crate) control: Control,
     pub(crate) peers: Peers,
@@ -31,123 +36,142 @@ pub(crate) struct DrainBarrier {
 
 #[async_trait::async_trait]
 impl smr_agent::DrainBarrier for DrainBarrier {
-    async fn drained(&self, withdrawn: Withdrawn) {
-        let Withdrawn { replica, addresses, sequence, revision, stop_timeout } = withdrawn;
-        self.applied.wait_for_local(sequence).await;
-        let name = replica.generated_name();
-        self.wait_for_peers(&name, revision).await;
+    async fn drained(&self, withdrawn: Withdrawn) -> Drained {
+        let allowance = self.live().into_iter().map(|node| self.peers.allowance(node)).max();
+        let allowance = allowance.unwrap_or_default();
+        // The commit and the question each need their round trips. After `DRAIN_TIME`, this node no
+        // longer forwards the clients of others to the container, so waiting would not help them.
+        let deadline = Instant::now() + (WITHDRAWAL_TIME + allowance * 2).min(DRAIN_TIME);
+        let missing =
+            withdrawal::wait(self, withdrawn.sequence, withdrawn.revision(), deadline).await;
 
+        let Withdrawn { replica, addresses, stop_timeout, .. } = withdrawn;
+        let name = replica.generated_name();
         let object = (replica.group, replica.name);
         let is_exposed = self.applied.exposed_objects.borrow().contains(&object);
         // Clients that got the address from DNS keep using it, so their connections never go idle.
         let is_balanced =
             is_exposed || self.applied.objects_with_virtual_ip.borrow().contains(&object);
-        let connections = async {
-            if is_balanced {
-                let _ = tokio::time::timeout(IDLE_WAIT_TIMEOUT, wait_until_idle(&addresses)).await;
-            }
-        };
+
+        let connections =
+            async { if is_balanced { wait_until_idle(&addresses).await } else { None } };
         // A slow request sends no packets while the replica works on it. Only its proxy knows of it.
         let requests = async {
-            if is_exposed {
-                let _ = tokio::time::timeout(stop_timeout, self.wait_for_proxies(&name)).await;
-            }
+            let nodes = if is_exposed { self.informed_nodes(&missing) } else { Vec::new() };
+            // Even without a grace period, each node has the time to answer once.
+            let limit = stop_timeout.max(ANSWER_WAIT + allowance);
+            join_all(nodes.into_iter().map(|node| self.wait_for_proxy(node, &name, limit))).await
         };
-        tokio::join!(connections, requests);
-    }
-}
+        let (connections, requests) = tokio::join!(connections, requests);
 
-impl AppliedRevisions {
-    /// Waits up to a second for the requests that this node's proxy has open at a withdrawn
-    /// container of the replica with this name. Returns whether they have ended.
-    pub async fn wait_for_requests(&self, replica: &str) -> bool {
-        let own = async {
-            let Some(proxy) = self.proxy.get() else { return true };
-            tokio::time::timeout(REQUEST_WAIT, proxy.wait_for_requests(replica)).await.is_ok()
-        };
-        let of_workers = async {
-            let Some(workers) = self.workers.get() else { return true };
-            workers.wait_for_requests(replica).await
-        };
-        tokio::join!(own, of_workers) == (true, true)
-    }
-}
-
-/// Waits until all connections to these addresses have been idle for a second.
-async fn wait_until_idle(addresses: &[IpAddr]) {
-    let mut ticker = tokio::time::interval(POLL_INTERVAL);
-    loop {
-        ticker.tick().await;
-        match has_busy_connections(addresses) {
-            Ok(true) => {}
-            Ok(false) => return,
-            Err(error) => {
-                tracing::debug!(error = %error_chain(&error), "cannot wait for open connections to close");
-                return;
-            }
-        }
+        missing.into_iter().chain(connections).chain(requests.into_iter().flatten()).collect()
     }
 }
 
 impl DrainBarrier {
-    /// Waits until no node's proxy has a request open at the replica's withdrawn container.
-    async fn wait_for_proxies(&self, replica: &str) {
-        let own = async { while !self.applied.wait_for_requests(replica).await {} };
-        // A node that does not answer has lost its requests, or is too old to report them.
-        let others = self.live_peers().unwrap_or_default().into_iter().map(|node| async move {
-            while matches!(self.peers.wait_for_requests(node, replica).await, Ok(false)) {}
-        });
-        tokio::join!(own, join_all(others));
+    /// Returns the nodes that can know of the withdrawal, and have answered.
+    fn informed_nodes(&self, missing: &BTreeSet<Missing>) -> Vec<u64> {
+        if missing.contains(&Missing::NotStored) {
+            return vec![self.own_id()];
+        }
+        let mut nodes = self.live();
+        nodes.retain(|node| !missing.contains(&Missing::Unreachable(*node)));
+        nodes
     }
 
-    /// Waits until the other nodes have applied this revision.
-    async fn wait_for_peers(&self, replica: &str, revision: Option<u64>) {
-        let Some(revision) = revision.filter(|revision| *revision > 0) else { return };
-        let others = match self.live_peers() {
-            Ok(others) => others,
-            Err(error) => {
-                tracing::warn!(%error, "cannot check with the other nodes before stopping a container");
-                return;
+    /// Waits until a node's proxy has no request open at the replica's withdrawn container.
+    async fn wait_for_proxy(&self, node: u64, replica: &str, limit: Duration) -> Option<Missing> {
+        let ask = async {
+            loop {
+                let answer = if node == self.own_id() {
+                    Ok(self.applied.wait_for_requests(replica).await)
+                } else {
+                    self.peers.wait_for_requests(node, replica).await
+                };
+                match answer {
+                    Ok(true) => return None,
+                    Ok(false) => {}
+                    // Requests do not outlive the process of their proxy, so its return is not awaited.
+                    Err(error) => {
+                        tracing::debug!(node, %error, "cannot ask a node for its open requests");
+                        return Some(Missing::Unreachable(node));
+                    }
+                }
             }
         };
+        timeout(limit, ask).await.unwrap_or(Some(Missing::OpenRequests))
+    }
+}
 
-        let requests = others.into_iter().map(|node| async move {
-            let answer = self.peers.wait_for_dns_revision(node, revision);
-            let limit = PEER_TIMEOUT + self.peers.allowance(node);
-            let is_late = match tokio::time::timeout(limit, answer).await {
-                Ok(Ok(applied)) => applied < revision,
-                // An unreachable node will either be marked down or come back.
-                Ok(Err(error)) => {
-                    tracing::debug!(node, %error, "cannot check with a node before stopping a container");
-                    false
-                }
-                Err(_) => true,
-            };
-            is_late.then_some(node)
+#[async_trait::async_trait]
+impl Nodes for DrainBarrier {
+    fn own_id(&self) -> u64 {
+        self.control.node_id()
+    }
+
+    fn live(&self) -> Vec<u64> {
+        // If the health cannot be read, all nodes are asked.
+        let health = self.control.nodes().node_health().unwrap_or_default();
+        let mut nodes = self.peers.managers();
+        nodes.retain(|id| {
+            *id != self.own_id() && health.get(id).is_none_or(|it| it.state == Health::Ready)
         });
-        let workers = tokio::time::timeout(PEER_TIMEOUT, self.applied.wait_for_workers(revision));
-        let (managers, workers) = tokio::join!(join_all(requests), workers);
+        nodes.push(self.own_id());
+        nodes
+    }
 
-        let names = self.control.nodes().node_names().unwrap_or_default();
-        let name = |node: u64| names.get(&node).cloned().unwrap_or_else(|| node.to_string());
-        let mut late: Vec<String> = managers.into_iter().flatten().map(name).collect();
-        late.extend(workers.is_err().then(|| "a worker".to_owned()));
+    async fn wait_for_local(&self, version: u64) {
+        self.applied.wait_for_local(version).await;
+    }
 
-        if !late.is_empty() {
-            metrics::counter!("smr_late_drains_total").increment(1);
-            tracing::warn!(
-                replica,
-                nodes = late.join(", "),
-                "a container is stopped although these nodes may still send clients to it"
-            );
+    async fn ask(&self, node: u64, revision: u64) -> Answer {
+        let applied = if node == self.own_id() {
+            Ok(self.applied.wait_for_revision(revision).await)
+        } else {
+            self.peers.wait_for_dns_revision(node, revision).await
+        };
+        match applied {
+            Ok(applied) if applied >= revision => Answer::Applied,
+            Ok(_) => Answer::Behind,
+            Err(error) => {
+                tracing::debug!(node, %error, "cannot check with a node before stopping a container");
+                Answer::Silent
+            }
         }
     }
 
-    /// Returns the other managers that are not down. They answer for their workers.
-    fn live_peers(&self) -> Result<Vec<u64>, smr_control::Error> {
-        let health = self.control.nodes().node_health()?;
-        let members = self.peers.managers().into_iter();
-        let up = |id: &u64| health.get(id).is_none_or(|health| health.state == Health::Ready);
-        Ok(members.filter(|id| *id != self.control.node_id()).filter(up).collect())
+    async fn wait_for_lost_quorum(&self) {
+        let mut leadership = self.control.store().leadership();
+        while leadership.wait_for(|it| it.leader.is_none()).await.is_ok() {
+            let elected = async { leadership.wait_for(|it| it.leader.is_some()).await.is_ok() };
+            if !timeout(ELECTION_TIME, elected).await.unwrap_or(false) {
+                return;
+            }
+        }
+    }
+}
+
+/// Waits until all connections to these addresses have been idle for a second.
+async fn wait_until_idle(addresses: &[IpAddr]) -> Option<Missing> {
+    let deadline = Instant::now() + IDLE_WAIT_TIMEOUT;
+    let mut ticker = tokio::time::interval(POLL_INTERVAL);
+    loop {
+        ticker.tick().await;
+        let activity = match connection_activity(addresses) {
+            Ok(activity) => activity,
+            // A host without connection tracking has no rules that forward clients either.
+            Err(error) => {
+                tracing::debug!(error = %error_chain(&error), "cannot wait for open connections to close");
+                return None;
+            }
+        };
+
+        if !activity.is_busy || Instant::now() >= deadline {
+            return if activity.has_handshakes {
+                Some(Missing::Handshakes)
+            } else {
+                activity.is_busy.then_some(Missing::BusyConnections)
+            };
+        }
     }
 }

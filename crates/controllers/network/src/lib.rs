@@ -13,7 +13,7 @@
 //!   `service_plan` computes them.
 //! - `ingress` publishes ports on this node and runs the HTTP proxy for routes.
 //! - `applied_revisions` tracks which revision these three reflect. `endpoint_drain` delays stopping
-//!   a container until no node routes to it and its connections are idle.
+//!   a container until no node routes to it and its connections are idle, or names what was missing.
 //! - `dead_nodes` resets the connections to nodes that have died. `usable_networks` keeps replicas
 //!   that need the overlay off a node where it has failed.
 //! - `host_input` opens the host's firewall for containers; `etcd_api` serves leases and `custom`

@@ -16,7 +16,7 @@ use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_engine::Network;
 use smr_host_net::{HostError, ServiceBridge, ServiceRouting, ServiceRules};
 use smr_mesh::is_isolated_bridge;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
     AppliedRevisions, NetworkContext,
@@ -27,6 +27,9 @@ use crate::{
 
 /// The retry delay after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// How long drains wait for a node that lacks its subnet or the engine's networks after a start. One
+/// that lacks them for longer cannot reach containers, and must not delay every stop in the cluster.
+const LOAD_WAIT: Duration = Duration::from_secs(15);
 
 /// The service routing component.
 pub(crate) struct Services {
@@ -45,9 +48,11 @@ impl Services {
                 () = stop.cancelled() => {}
                 () = self.follow(rules) => {}
             },
-            Err(error) => self.report_failure(&error),
+            Err(error) => {
+                self.report_failure(&error);
+                self.applied.services.set_stopped();
+            }
         }
-        self.applied.services.set_stopped();
     }
 
     fn report_failure(&self, error: &HostError) {
@@ -88,6 +93,8 @@ impl Services {
         // Keep the previous process's rules until the full state is loaded.
         changes.update(&mut endpoints).await;
         let mut installed: Option<ServiceRouting> = None;
+        let mut has_rules = false;
+        let started = Instant::now();
 
         loop {
             let node_subnet = self.context.shared.node_subnet();
@@ -119,11 +126,18 @@ impl Services {
                 && (node_subnet.is_some() || !self.context.config.overlay.enabled);
             if is_loaded && installed.as_ref() != Some(&plan) {
                 installed = self.apply(&mut rules, plan).await;
+                has_rules = installed.as_ref().map_or(has_rules, |it| !it.services.is_empty());
             }
-            if is_loaded {
+
+            // A rejected change leaves the earlier rules in place. If the kernel never took any, DNS
+            // returns replica addresses instead, and there is nothing to wait for.
+            let is_current = if is_loaded {
                 self.applied.objects_with_virtual_ip.send_replace(planner.objects());
-                // Report progress even if the kernel rejected the rules: DNS then returns replica
-                // addresses instead.
+                installed.is_some() || !has_rules
+            } else {
+                started.elapsed() >= LOAD_WAIT || planner.objects().is_empty()
+            };
+            if is_current {
                 self.applied.services.set_applied(local.version, endpoints.revision());
             }
 

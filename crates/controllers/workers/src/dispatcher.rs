@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::{StreamExt as _, future::join_all, stream};
 use smr_control::Control;
-use smr_model::ReplicaKey;
+use smr_model::{Health, ReplicaKey};
 use smr_peer::{ImageStream, Peers, ServiceError};
 use smr_state::{KeyRange, KeyValue, RangeQuery, Revision};
 use tokio::{
@@ -26,8 +26,9 @@ use crate::{MirrorKeys, protocol::Hello};
 
 /// For how long a heartbeat vouches for a worker. They come once a second.
 const HEARTBEAT_LIFETIME: Duration = Duration::from_millis(1500);
-/// How long a container's stop waits for the workers of one manager.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(900);
+/// How long one question of a drain waits for this manager's workers. It is less than the caller's
+/// timeout, so that a silent worker does not make its manager look silent.
+const ANSWER_WAIT: Duration = Duration::from_secs(2);
 
 /// Serves the restricted workers that have chosen this manager. Clones share their state.
 #[derive(Clone)]
@@ -45,9 +46,15 @@ pub struct Dispatcher {
 /// This node's engine, once it has one.
 type Engine = Arc<std::sync::OnceLock<Arc<dyn smr_engine::ContainerEngine>>>;
 
-/// The workers that have a feed, by id.
+/// This manager's workers, by id.
 #[derive(Clone, Default)]
-struct Workers(Arc<Mutex<BTreeMap<u64, Attached>>>);
+struct Workers {
+    /// Those that have a feed.
+    attached: Arc<Mutex<BTreeMap<u64, Attached>>>,
+    /// Those whose feed has just ended, each with the revision of the last status that concerns it.
+    /// One that restarts keeps its kernel rules, and no other manager answers for it.
+    departed: Arc<Mutex<BTreeMap<u64, Revision>>>,
+}
 
 struct Attached {
     heard: Instant,
@@ -61,7 +68,11 @@ struct Attached {
 
 impl Workers {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Attached>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.attached.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn departed(&self) -> MutexGuard<'_, BTreeMap<u64, Revision>> {
+        self.departed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn select<T>(&self, select: impl Fn(u64, &Attached) -> Option<T>) -> Vec<T> {
@@ -123,24 +134,47 @@ impl Dispatcher {
         heard
     }
 
-    /// Waits, for less than a second, until the DNS and rules of this manager's workers reflect the
-    /// statuses of `revision`. Only those that have got a status since then are asked.
-    pub async fn wait_for_revision(&self, revision: Revision) {
+    /// Waits briefly until the DNS and rules of this manager's workers reflect the statuses of
+    /// `revision`. Returns whether they do.
+    pub async fn wait_for_revision(&self, revision: Revision) -> bool {
+        let ask = |id: u64| async move {
+            let applied = self.peers.wait_for_dns_revision(id, revision).await.unwrap_or(0);
+            if let Some(worker) = self.workers.lock().get_mut(&id) {
+                worker.applied = worker.applied.max(applied.min(worker.status_revision));
+            }
+            if applied < revision {
+                tracing::debug!(worker = id, revision, "a worker has not confirmed a revision");
+            }
+            applied >= revision
+        };
         let wait = async {
             let _ = self.sent.clone().wait_for(|sent| *sent >= revision).await;
-            let behind = self.workers.select(|id, it| {
-                let needs = it.status_revision >= revision && it.applied < revision;
-                needs.then_some((id, it.status_revision))
-            });
-            let ask = async |(id, revision)| {
-                let applied = self.peers.wait_for_dns_revision(id, revision).await.unwrap_or(0);
-                if let Some(worker) = self.workers.lock().get_mut(&id) {
-                    worker.applied = worker.applied.max(applied.min(revision));
-                }
-            };
-            join_all(behind.into_iter().map(ask)).await;
+            !join_all(self.workers_behind(revision).into_iter().map(ask)).await.contains(&false)
         };
-        let _ = timeout(DRAIN_TIMEOUT, wait).await;
+        timeout(ANSWER_WAIT, wait).await.unwrap_or(false)
+    }
+
+    /// Returns the workers that are not down, and have not confirmed a status of `revision` or later.
+    fn workers_behind(&self, revision: Revision) -> Vec<u64> {
+        let mut behind = self.workers.select(|id, it| {
+            (it.status_revision >= revision && it.applied < revision).then_some(id)
+        });
+        behind.extend(
+            self.workers
+                .departed()
+                .iter()
+                .filter(|(_, last)| **last >= revision)
+                .map(|(id, _)| *id),
+        );
+        if behind.is_empty() {
+            return behind;
+        }
+
+        let health = self.control.nodes().node_health().unwrap_or_default();
+        behind.retain(|id| {
+            self.peers.is_worker(*id) && health.get(id).is_none_or(|it| it.state == Health::Ready)
+        });
+        behind
     }
 
     /// Waits about a second for the requests that the proxies of this manager's edge workers have

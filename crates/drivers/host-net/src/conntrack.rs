@@ -34,6 +34,8 @@ const IPS_SEEN_REPLY: u32 = 2;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
+/// The TCP state of a connection whose server has answered, and waits for the client's `ACK`.
+const SYN_RECV: u8 = 2;
 /// TCP states of a connection that has ended: `TIME_WAIT` and `CLOSE`.
 const CLOSED_TCP_STATES: [u8; 2] = [7, 8];
 
@@ -42,7 +44,12 @@ const MAX_FILTERED_DUMPS: usize = 8;
 
 /// How long a removed replica has to answer a pending handshake. Clients retransmit after a second
 /// and then reach another replica.
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(300);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(300);
+/// The most times that one change of the rules waits for handshakes.
+const MAX_HANDSHAKE_WAITS: usize = 3;
+/// For how many seconds after its last packet a half-open connection counts as busy. A server repeats
+/// its answer after one second, and again after two more.
+const HALF_OPEN_SECONDS: u32 = 3;
 
 const ANY_FAMILY: u8 = 0;
 const V4: u8 = 2;
@@ -86,6 +93,10 @@ pub(crate) struct Connection {
 impl Connection {
     fn is_closed(&self) -> bool {
         self.protocol == TCP && CLOSED_TCP_STATES.contains(&self.state)
+    }
+
+    fn is_half_open(&self) -> bool {
+        self.protocol == TCP && self.state == SYN_RECV
     }
 
     /// Returns whether this is a TCP connection that was established and has not ended.
@@ -167,15 +178,17 @@ impl Timeouts {
         }
     }
 
-    /// Returns whether a packet was seen within the last second. The kernel resets the timeout on
-    /// each packet and reports it in whole seconds.
+    /// Returns whether a packet was seen within the last second, or a handshake is still being
+    /// repeated. The kernel resets the timeout on each packet and reports it in whole seconds.
     fn is_busy(&self, connection: &Connection) -> bool {
         let fresh = match connection.protocol {
             TCP => usize::from(connection.state).checked_sub(1).and_then(|it| self.tcp.get(it)),
             UDP => Some(&self.udp),
             _ => None,
         };
-        let is_fresh = |full: &u32| (full.saturating_sub(1)..=*full).contains(&connection.timeout);
+        let age = if connection.is_half_open() { HALF_OPEN_SECONDS } else { 1 };
+        let is_fresh =
+            |full: &u32| (full.saturating_sub(age)..=*full).contains(&connection.timeout);
         fresh.is_some_and(|fresh| fresh.iter().any(is_fresh))
     }
 }
@@ -270,10 +283,22 @@ impl Connections {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Handshakes(BTreeSet<Vec<u8>>);
 
-impl Handshakes {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+/// Calls `purge` until no handshake with a removed replica is unanswered. It gets the overdue ones,
+/// and returns the others, as [`Connections::delete_stale`] does.
+///
+/// A packet that passed the old rules during their replacement may show only in the second listing.
+pub(crate) async fn settle_handshakes(
+    mut purge: impl FnMut(&Handshakes) -> io::Result<Handshakes>,
+) -> io::Result<()> {
+    let mut pending = purge(&Handshakes::default())?;
+    for _ in 0..MAX_HANDSHAKE_WAITS {
+        if pending.0.is_empty() {
+            break;
+        }
+        tokio::time::sleep(HANDSHAKE_TIMEOUT).await;
+        pending = purge(&pending)?;
     }
+    Ok(())
 }
 
 /// Splits the connections to removed replicas into those to delete now and handshakes to check
@@ -292,18 +317,28 @@ fn stale_and_pending(
     (stale, Handshakes(pending.iter().map(|it| it.identity.as_slice().to_vec()).collect()))
 }
 
-/// Returns whether any connection to these containers has carried a packet within the last second.
-pub fn has_busy_connections(containers: &[IpAddr]) -> Result<bool, HostError> {
+/// What the connections to some containers are doing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Activity {
+    /// Whether one has carried a packet within the last second, or still repeats its handshake.
+    pub is_busy: bool,
+    /// Whether one is half-open. Its client takes it for established, but the container cannot accept
+    /// it yet, and resets it when it closes its port.
+    pub has_handshakes: bool,
+}
+
+/// Returns the activity of the connections to these containers.
+pub fn connection_activity(containers: &[IpAddr]) -> Result<Activity, HostError> {
     let timeouts = Timeouts::read();
-    let check = || -> io::Result<bool> {
+    let check = || -> io::Result<Activity> {
         let mut connections = Connections::open()?;
+        let mut activity = Activity::default();
         for container in containers.iter().filter(|container| container.is_ipv4()) {
             let found = connections.list(Filter::Replica(*container))?;
-            if found.iter().any(|connection| timeouts.is_busy(connection)) {
-                return Ok(true);
-            }
+            activity.is_busy |= found.iter().any(|connection| timeouts.is_busy(connection));
+            activity.has_handshakes |= found.iter().any(Connection::is_half_open);
         }
-        Ok(false)
+        Ok(activity)
     };
     check().map_err(|source| nft_error("list connections", source))
 }
@@ -335,6 +370,7 @@ mod tests {
         assert!(busy(TCP, 3, 432_000) && busy(TCP, 3, 431_999) && busy(TCP, 3, 300));
         assert!(!busy(TCP, 3, 431_998) && !busy(TCP, 3, 200));
         assert!(busy(TCP, 4, 120) && !busy(TCP, 7, 120), "one that waits after its end is over");
+        assert!(busy(TCP, SYN_RECV, 57) && !busy(TCP, SYN_RECV, 56), "its answer is repeated");
         assert!(busy(UDP, 0, 29) && busy(UDP, 0, 120) && !busy(UDP, 0, 100));
         assert!(!busy(1, 0, 30), "a ping is no work");
     }
@@ -359,6 +395,19 @@ mod tests {
         assert_eq!(stale, [datagrams]);
         let second = vec![silent.clone(), connection(3, TCP, true)];
         assert_eq!(stale_and_pending(second, &pending), (vec![silent], Handshakes::default()));
+    }
+
+    #[tokio::test]
+    async fn a_handshake_that_only_the_second_listing_finds_is_settled_too() {
+        let handshake = |id: u8| Handshakes(BTreeSet::from([vec![id]]));
+        let mut listings = [handshake(1), handshake(2), Handshakes::default()].into_iter();
+        let mut deleted = Vec::new();
+        let purge = |overdue: &Handshakes| {
+            deleted.extend(overdue.0.iter().flatten().copied());
+            Ok(listings.next().unwrap())
+        };
+        settle_handshakes(purge).await.unwrap();
+        assert_eq!(deleted, [1, 2]);
     }
 
     proptest::proptest! {

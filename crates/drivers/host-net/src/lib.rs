@@ -51,7 +51,7 @@ use ipnet::IpNet;
 use tokio::sync::Mutex;
 
 pub use closed_port::{ClosedPort, closed_ports};
-pub use conntrack::has_busy_connections;
+pub use conntrack::{Activity, connection_activity};
 pub use echo::{Echo, echo};
 pub use error::HostError;
 pub use firewall::{DropCounter, Warning, has_docker_rules};

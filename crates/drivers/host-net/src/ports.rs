@@ -21,7 +21,7 @@ use std::{collections::BTreeSet, fmt, net::IpAddr, sync::LazyLock};
 
 use rtnetlink::sys::TokioSocket;
 use smr_mesh::{NodeNumber, PortRouting, TRANSIT_RANGE, Transport};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use self::{
     cleanup::Translations,
@@ -30,7 +30,7 @@ use self::{
 };
 use crate::{
     EnsureOutcome, HostError, Warning,
-    conntrack::{HANDSHAKE_TIMEOUT, Handshakes},
+    conntrack::settle_handshakes,
     firewall::{self, commit, nft_error},
     ip::{HairpinPorts, Link, RouteNetlink, TransitRoutes},
     netlink::Netlink,
@@ -301,12 +301,7 @@ async fn purge_conntrack(
         }
         // A removed target can still serve other ports, whose connections must stay.
         let translations = Translations::new(&PortPlan { only: None, ..*plan });
-        let pending = translations.delete_stale(before, &Handshakes::default())?;
-        if !pending.is_empty() {
-            sleep(HANDSHAKE_TIMEOUT).await;
-            translations.delete_stale(before, &pending)?;
-        }
-        Ok::<_, std::io::Error>(())
+        settle_handshakes(|overdue| translations.delete_stale(before, overdue)).await
     };
     if let Err(error) = purge.await {
         tracing::warn!(%error, "cannot delete conntrack entries for removed targets");

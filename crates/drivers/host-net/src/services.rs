@@ -14,7 +14,7 @@ mod table;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
+    fmt, io,
     net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use self::table::{Table, TableLayout};
 use crate::{
     HostError,
-    conntrack::{Connection, Connections, Filter, HANDSHAKE_TIMEOUT, Handshakes},
+    conntrack::{Connection, Connections, Filter, Handshakes, settle_handshakes},
     firewall::nft_error,
     ip::{HairpinPorts, RouteNetlink},
     netlink::Netlink,
@@ -141,10 +141,10 @@ impl ServiceRules {
             self.ip.ensure_service_routes(plan.services.keys().copied()).await?;
         }
         if before.as_ref() != Some(&plan.services) {
-            let pending = Self::purge_conntrack(before.as_ref(), plan, &Handshakes::default());
-            if !pending.is_empty() {
-                tokio::time::sleep(HANDSHAKE_TIMEOUT).await;
-                Self::purge_conntrack(before.as_ref(), plan, &pending);
+            let purge =
+                |overdue: &Handshakes| Self::purge_conntrack(before.as_ref(), plan, overdue);
+            if let Err(error) = settle_handshakes(purge).await {
+                tracing::warn!(%error, "cannot delete conntrack entries for removed replicas");
             }
         }
         self.installed = Some((layout, plan.services.clone()));
@@ -157,7 +157,7 @@ impl ServiceRules {
         before: Option<&BTreeMap<Ipv4Addr, Service>>,
         plan: &ServiceRouting,
         overdue: &Handshakes,
-    ) -> Handshakes {
+    ) -> io::Result<Handshakes> {
         let current = &plan.services;
         let is_local = |replica: IpAddr| {
             let mut subnets = plan.bridges.values().flat_map(|bridge| &bridge.subnets);
@@ -177,19 +177,19 @@ impl ServiceRules {
             current.contains_key(address)
                 || before.is_some_and(|before| before.contains_key(address))
         };
-        let result = Connections::open().and_then(|mut connections| {
-            let is_removed = |it: &Connection| match (it.address.ip(), it.replica.ip()) {
-                (IpAddr::V4(address), IpAddr::V4(replica)) => {
-                    is_service(&address) && !serves(&address, &replica)
-                }
-                _ => false,
-            };
-            connections.delete_stale(removed.as_ref(), Filter::All, is_removed, is_local, overdue)
-        });
-        result.unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot delete conntrack entries for removed replicas");
-            Handshakes::default()
-        })
+        let is_removed = |it: &Connection| match (it.address.ip(), it.replica.ip()) {
+            (IpAddr::V4(address), IpAddr::V4(replica)) => {
+                is_service(&address) && !serves(&address, &replica)
+            }
+            _ => false,
+        };
+        Connections::open()?.delete_stale(
+            removed.as_ref(),
+            Filter::All,
+            is_removed,
+            is_local,
+            overdue,
+        )
     }
 
     /// Passes replies between containers on one bridge through connection tracking, which must

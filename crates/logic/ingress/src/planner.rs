@@ -23,7 +23,7 @@ use crate::{
 
 /// How long other nodes can still reach a replica after it stopped being ready. A container's stop
 /// waits at most this long for them to notice.
-pub const DRAIN_TIME: Duration = Duration::from_secs(3);
+pub const DRAIN_TIME: Duration = Duration::from_secs(15);
 
 /// What a node knows that is not in the keyspace.
 #[derive(Debug, Clone, Copy)]

@@ -131,9 +131,13 @@ impl ControlLoop {
         let engine = Arc::clone(&self.deps.engine);
         let (executor, routes) = (Arc::clone(&self.executor), Arc::clone(&self.deps.routes));
         let messages = self.deps.messages.clone();
+        let (control, reports) = (self.deps.control.clone(), self.deps.reports.clone());
         self.actions.spawn(async move {
-            if let Some(drain) = drain {
-                drain.wait().await;
+            if let Some(drain) = drain
+                && let Some(event) = drain.wait(&control).await
+            {
+                // If the reporter has exited, the next report logs it.
+                let _ = reports.send(Item::Event(Box::new(event)));
             }
             // The engine refuses to join a network whose subnet is covered by a route. Changed
             // options make the container leave a network and join it again.

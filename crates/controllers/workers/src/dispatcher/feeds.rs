@@ -26,6 +26,8 @@ const STEP_INTERVAL: Duration = Duration::from_millis(10);
 const FRAME_INTERVAL: Duration = Duration::from_millis(1);
 /// Interval at which the feeds of workers that are gone are dropped.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// How long drains still ask a worker whose feed has ended. By then it has another, or is down.
+const DEPARTURE_TIME: Duration = Duration::from_secs(10);
 
 pub(super) enum Command {
     Open(Box<Opening>),
@@ -59,6 +61,8 @@ struct Feeds {
     catalog: Catalog,
     revision: Revision,
     feeds: BTreeMap<u64, Feed>,
+    /// The views of the workers whose feed has just ended, each with the time of that.
+    departed: BTreeMap<u64, (View, Instant)>,
     /// The workers that wait for a later revision.
     openings: Vec<Opening>,
 }
@@ -75,6 +79,7 @@ pub(super) async fn run(
             tracing::warn!(%error, "ending the feeds of all workers; they will resume");
         }
         workers.lock().clear();
+        workers.departed().clear();
         sent.send_replace(Revision::MAX);
     }
 }
@@ -95,13 +100,14 @@ async fn serve(
         catalog: Catalog::load(&Keyspace(control.at_revision(revision)))?,
         revision,
         feeds: BTreeMap::new(),
+        departed: BTreeMap::new(),
         openings: vec![first],
     };
     let (mut sweep, mut next_step) = (tokio::time::interval(SWEEP_INTERVAL), Instant::now());
     loop {
         sent.send_replace(all.revision);
         all.open_due();
-        if all.feeds.is_empty() && all.openings.is_empty() {
+        if all.feeds.is_empty() && all.departed.is_empty() && all.openings.is_empty() {
             return Ok(());
         }
         let changed = async {
@@ -117,7 +123,7 @@ async fn serve(
                 Command::Open(opening) => all.openings.push(*opening),
                 Command::Reach(worker, revision) => all.reach(worker, revision),
             },
-            _ = sweep.tick() => all.retain(|_, feed| !feed.frames.is_closed()),
+            _ = sweep.tick() => all.sweep(),
         }
     }
 }
@@ -147,17 +153,23 @@ impl Feeds {
         }
         let view = View::new(worker, &self.catalog, &keyspace)?;
         let (buckets, puts) = view.difference(&self.catalog, digests);
+
+        // A drain that waited for the previous feed goes on waiting for this one.
+        self.departed.remove(&worker);
+        let departed = self.workers.departed().get(&worker).copied();
+        let previous = self.workers.lock().get(&worker).map(|it| it.status_revision);
         let attached = Attached {
             heard: Instant::now(),
             networks: Arc::clone(view.networks()),
             is_edge: view.is_edge(),
-            status_revision: 0,
+            status_revision: previous.or(departed).unwrap_or(0),
             applied: 0,
         };
         let mut feed = Feed { view, keys, frames, sent: 0, awaited: 0 };
         let puts = feed.encrypt(&self.control, &puts);
         feed.send(&Frame { revision: self.revision, buckets, puts, deletes: Vec::new() });
         self.workers.lock().insert(worker, attached);
+        self.workers.departed().remove(&worker);
         self.feeds.insert(worker, feed);
         Ok(())
     }
@@ -192,18 +204,26 @@ impl Feeds {
         }
         let (revision, keyspace) =
             (self.revision, Keyspace(self.control.at_revision(self.revision)));
+        self.departed.retain(|id, (view, _)| {
+            let Ok(changes) = view.follow(&step, &self.catalog, &keyspace) else { return false };
+            if has_statuses(&changes) {
+                self.workers.departed().insert(*id, revision);
+            }
+            true
+        });
         for (id, feed) in
             self.feeds.iter_mut().filter(|(id, _)| !former.contains(id)).collect::<Vec<_>>()
         {
-            let Changes { puts, deletes } = feed.view.follow(&step, &self.catalog, &keyspace)?;
+            let changes = feed.view.follow(&step, &self.catalog, &keyspace)?;
+            let has_statuses = has_statuses(&changes);
+            let Changes { puts, deletes } = changes;
             if puts.is_empty() && deletes.is_empty() && !feed.is_awaited_at(revision) {
                 continue;
             }
-            let mut keys = puts.iter().map(|row| &row.kv.key).chain(&deletes);
             if let Some(worker) = self.workers.lock().get_mut(id) {
                 (worker.networks, worker.is_edge) =
                     (Arc::clone(feed.view.networks()), feed.view.is_edge());
-                if keys.any(|key| STATUSES.contains(key)) {
+                if has_statuses {
                     worker.status_revision = revision;
                 }
             }
@@ -220,9 +240,25 @@ impl Feeds {
     }
 
     fn retain(&mut self, keeps: impl Fn(u64, &Feed) -> bool) {
-        self.feeds.retain(|id, feed| keeps(*id, feed));
-        self.workers.lock().retain(|id, _| self.feeds.contains_key(id));
+        for (id, feed) in self.feeds.extract_if(.., |id, feed| !keeps(*id, feed)) {
+            let status_revision = self.workers.lock().get(&id).map_or(0, |it| it.status_revision);
+            self.workers.departed().insert(id, status_revision);
+            self.workers.lock().remove(&id);
+            self.departed.insert(id, (feed.view, Instant::now()));
+        }
     }
+
+    /// Ends the feeds that were closed, and forgets the workers that left a while ago.
+    fn sweep(&mut self) {
+        self.retain(|_, feed| !feed.frames.is_closed());
+        self.departed.retain(|_, (_, since)| since.elapsed() < DEPARTURE_TIME);
+        self.workers.departed().retain(|id, _| self.departed.contains_key(id));
+    }
+}
+
+fn has_statuses(changes: &Changes) -> bool {
+    let mut keys = changes.puts.iter().map(|row| &row.kv.key).chain(&changes.deletes);
+    keys.any(|key| STATUSES.contains(key))
 }
 
 impl Feed {

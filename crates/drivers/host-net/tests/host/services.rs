@@ -10,7 +10,7 @@ use std::{
 };
 
 use smr_host_net::{
-    HostNet, Service, ServiceBridge, ServiceRouting, ServiceRules, has_busy_connections,
+    HostNet, Service, ServiceBridge, ServiceRouting, ServiceRules, connection_activity,
     reset_connections_to,
 };
 
@@ -209,7 +209,7 @@ fn replicas_are_added_and_removed() {
             String::from_utf8_lossy(&buffer[..count]).into_owned()
         };
         assert_eq!(say(), "near 10.10.1.2");
-        let busy = || has_busy_connections(&[NEAR.parse::<IpAddr>().unwrap()]).unwrap();
+        let busy = || connection_activity(&[NEAR.parse::<IpAddr>().unwrap()]).unwrap().is_busy;
         assert!(busy(), "it has just answered");
         drop(lab.container.inside(|| ask(SERVICE)).unwrap());
         let closed = || run(&format!("grep 'TIME_WAIT.* src={NEAR} ' /proc/net/nf_conntrack; :"));
