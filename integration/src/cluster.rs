@@ -170,6 +170,18 @@ impl<'rig> Cluster<'rig> {
         })
     }
 
+    /// Returns the events of containers that were stopped before their drain was complete, one per
+    /// line, from the first node that answers.
+    pub fn incomplete_drains(&self) -> Result<String> {
+        let list = |node: &Node<'_>| node.ok(&["events", "--past", "--output", "wide"]).ok();
+        let events = self.nodes.iter().find_map(list).context("no node lists its events")?;
+        Ok(events
+            .lines()
+            .filter(|it| it.contains("drain_incomplete"))
+            .collect::<Vec<_>>()
+            .join("\n"))
+    }
+
     /// Returns the sorted names and host numbers of the running containers with this prefix.
     pub fn running(&self, prefix: &str) -> Result<Vec<(String, u32)>> {
         let mut found = Vec::new();

@@ -3,6 +3,7 @@
 
 mod acme;
 mod changes;
+mod drains;
 mod guards;
 mod ports;
 mod releases;

@@ -112,11 +112,16 @@ impl Load {
         .unwrap();
     }
 
-    fn assert_complete(&self, when: &str) {
+    fn assert_complete(&self, cluster: &Cluster<'_>, when: &str) {
         let failed = self.failed.lock().unwrap();
         let answered = self.answered.load(Ordering::Relaxed);
         let first: Vec<_> = failed.iter().take(9).collect();
-        assert!(failed.is_empty(), "{when}: {} beside {answered}, {first:#?}", failed.len());
+        assert!(
+            failed.is_empty(),
+            "{when}: {} beside {answered}, {first:#?}\nincomplete drains:\n{}",
+            failed.len(),
+            cluster.incomplete_drains().unwrap_or_else(|error| error.to_string()),
+        );
     }
 }
 
@@ -198,23 +203,23 @@ fn no_request_is_lost_while_a_service_changes() {
         // Stop the threads even if the test fails.
         let _end = End(load);
         load.wait_answered(20);
-        load.assert_complete("at first");
+        load.assert_complete(&cluster, "at first");
         for say in (1..=releases).map(|release| format!("v{release}")) {
             cluster[1].apply(&app(&say, 3)).unwrap();
             cluster[1].ok(&["rollout", "status", APP, "--wait"]).unwrap();
             load.wait_answered(10);
-            load.assert_complete(&format!("release {say}"));
+            load.assert_complete(&cluster, &format!("release {say}"));
         }
         for replicas in [5, 2].repeat(releases.div_ceil(4)) {
             scale(&cluster, &format!("v{releases}"), replicas);
             load.wait_answered(10);
-            load.assert_complete(&format!("{replicas} replicas"));
+            load.assert_complete(&cluster, &format!("{replicas} replicas"));
         }
         for number in 1..=3 {
             cluster.node(number).restart().unwrap();
             cluster.wait_ready().unwrap();
             load.wait_answered(10);
-            load.assert_complete(&format!("restart of node {number}"));
+            load.assert_complete(&cluster, &format!("restart of node {number}"));
         }
         let (_, host) = cluster.running("shop-app-").unwrap().pop().unwrap();
         let by = if host == 1 { 2 } else { 1 };
@@ -223,8 +228,8 @@ fn no_request_is_lost_while_a_service_changes() {
             |found: &[(String, u32)]| found.len() == 2 && found.iter().all(|it| it.1 != host);
         cluster.wait_running("all web servers elsewhere", "shop-app-", LIMIT, moved).unwrap();
         load.wait_answered(10);
-        load.assert_complete("a drain");
+        load.assert_complete(&cluster, "a drain");
     });
-    load.assert_complete("the last requests");
+    load.assert_complete(&cluster, "the last requests");
     eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
 }

@@ -137,12 +137,17 @@ impl Load {
 
     /// Waits for the open requests first. One that a restart has delayed would otherwise run into the
     /// next change, and be blamed on it.
-    fn assert_nothing_lost(&self, when: &str) {
+    fn assert_nothing_lost(&self, cluster: &Cluster<'_>, when: &str) {
         drop(self.in_flight.write().unwrap());
         let failed = self.failed.lock().unwrap();
         let answered = self.answered.load(Ordering::Relaxed);
         let first: Vec<_> = failed.iter().take(9).collect();
-        assert!(failed.is_empty(), "{when}: {} beside {answered}, {first:#?}", failed.len());
+        assert!(
+            failed.is_empty(),
+            "{when}: {} beside {answered}, {first:#?}\nincomplete drains:\n{}",
+            failed.len(),
+            cluster.incomplete_drains().unwrap_or_else(|error| error.to_string()),
+        );
     }
 }
 
@@ -156,31 +161,59 @@ fn no_request_through_any_node_is_lost_while_replicas_and_nodes_change() {
     let load = Load::new(&cluster);
     thread::scope(|scope| {
         let _running = load.start(scope, (&rig, client), &[1, 2, 3], &["/fast", "/cgi-bin/slow"]);
-        let check = |when: &str| {
+        let check = |cluster: &Cluster<'_>, when: &str| {
             load.wait_answered(20);
-            load.assert_nothing_lost(when);
+            load.assert_nothing_lost(cluster, when);
         };
         for version in 1..=releases {
             deploy(&cluster, version, 3);
-            check(&format!("release {version}"));
+            check(&cluster, &format!("release {version}"));
         }
         for replicas in [5, 2].repeat(releases.div_ceil(2)) {
             deploy(&cluster, releases, replicas);
-            check(&format!("{replicas} replicas"));
+            check(&cluster, &format!("{replicas} replicas"));
         }
         for number in 1..=3 {
             cluster.node(number).restart().unwrap();
             cluster.wait_ready().unwrap();
-            check(&format!("restart of node {number}"));
+            check(&cluster, &format!("restart of node {number}"));
         }
         let (_, host) = cluster.running("shop-app-").unwrap().pop().unwrap();
         cluster[1].ok(&["node", "drain", &format!("n{host}")]).unwrap();
         let is_moved = |all: &[(String, u32)]| all.len() == 2 && all.iter().all(|it| it.1 != host);
         cluster.wait_running("all web servers elsewhere", "shop-app-", LIMIT, is_moved).unwrap();
-        check("a drain");
+        check(&cluster, "a drain");
     });
-    load.assert_nothing_lost("the last requests");
+    load.assert_nothing_lost(&cluster, "the last requests");
     eprintln!("{} requests were answered", load.answered.load(Ordering::Relaxed));
+}
+
+#[test]
+fn a_stop_during_the_restart_of_an_entry_node_loses_no_request_or_names_that_node() {
+    let Some((rig, client)) = rig_with_client() else { return };
+    let mut cluster = Cluster::form(&rig, "").unwrap();
+    cluster.wait_voters(3).unwrap();
+    cluster[1].ok(&["cluster", "settings", "down_after=10m"]).unwrap();
+    deploy(&cluster, 0, 3);
+    let leader = cluster.leader(1).unwrap();
+    let entry = leader % 3 + 1;
+    let drained = entry % 3 + 1;
+
+    let load = Load::new(&cluster);
+    thread::scope(|scope| {
+        let _running = load.start(scope, (&rig, client), &[entry], &["/fast"]);
+        load.wait_answered(20);
+        cluster.node(entry).stop().unwrap();
+        cluster[leader].ok(&["node", "drain", &format!("n{drained}"), "--stop"]).unwrap();
+        cluster.node(entry).restart().unwrap();
+        let is_stopped = |all: &[(String, u32)]| all.iter().all(|it| it.1 != drained);
+        cluster.wait_running("the stop", "shop-app-", LIMIT, is_stopped).unwrap();
+        load.wait_answered(20);
+    });
+
+    if !cluster.incomplete_drains().unwrap().contains(&format!("node `n{entry}`")) {
+        load.assert_nothing_lost(&cluster, "a restart during a stop");
+    }
 }
 
 #[test]
