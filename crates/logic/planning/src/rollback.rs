@@ -6,6 +6,7 @@
 
 pub(crate) mod copy;
 pub(crate) mod jobs;
+mod last_apply;
 pub(crate) mod targets;
 
 use smr_keyspace::{OBJECTS, ROLLOUTS};

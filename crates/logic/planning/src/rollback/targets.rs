@@ -1,19 +1,22 @@
 //! Selects the generations that a rollback returns to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use smr_keyspace::OBJECTS;
-use smr_model::{
-    DEFAULT_PREFIX, Kind, ObjectKey, Rollout, annotations::SWARM_ID, spec::EndpointMode,
-};
+use smr_model::{Kind, ObjectKey, Rollout, spec::EndpointMode};
 use smr_placement::release::{self, RollbackCause};
 use smr_state::Revision;
 use smr_wire::RollbackRequest;
 
 use crate::{DecryptedObject, Error, Planner, stored::inputs::Skip};
 
-/// Why a service that the last apply created is not rolled back.
-const IS_NEW: &str = "has no earlier release, and stays";
+/// What the generations of one apply have in common.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum ApplyMark {
+    /// The group and the number of its recorded release.
+    Release(String, u64),
+    /// Its transaction, which is all that is known of a generation without a record.
+    Revision(Revision),
+}
 
 /// One object and the generation that it returns to.
 pub(crate) struct Target {
@@ -155,19 +158,32 @@ impl Planner<'_> {
     /// If one service goes back past several applies because it failed in them, the others must not stop
     /// at one of those, or the project would run a mix of versions.
     fn align(&self, targets: &mut [Target]) -> Result<(), Error> {
+        let groups: BTreeSet<_> = targets.iter().map(|it| it.current.key().group).collect();
+        let mut records = BTreeMap::new();
+        for group in groups {
+            records.insert(group.clone(), self.release_records(&group)?);
+        }
+        let marks = |object: &DecryptedObject| {
+            let ObjectKey { group, name, .. } = object.key();
+            let number = records.get(&group).and_then(|it| it.release_of(&name, object.generation));
+            let release = number.map(|number| ApplyMark::Release(group, number));
+            [release, Some(ApplyMark::Revision(object.generation_revision()))].into_iter().flatten()
+        };
+
         let mut rejected = BTreeSet::new();
         for target in &*targets {
             let kept = self.generations(&target.current.key())?.into_iter();
             let left = kept
                 .filter(|it| it.generation > target.original.generation && it.rollback().is_none());
-            rejected.extend(left.map(|it| it.generation_revision()));
+            rejected.extend(left.flat_map(|it| marks(&it)));
         }
+
         for target in targets {
             let key = target.current.key();
             let kept = self.generations(&key)?;
             let releases = kept.chunk_by(|before, next| next.continues(before));
             let passed =
-                releases.filter(|it| rejected.contains(&it[0].generation_revision())).flatten();
+                releases.filter(|it| marks(&it[0]).any(|mark| rejected.contains(&mark))).flatten();
             let passed: BTreeSet<u64> = passed.map(|it| it.generation).collect();
             let is_unfit = |number| {
                 passed.contains(&number)
@@ -180,75 +196,5 @@ impl Planner<'_> {
             }
         }
         Ok(())
-    }
-
-    /// Returns the objects of a group that its last apply gave a new release. An apply writes its
-    /// objects in one transaction, so these are the releases that began at the newest revision.
-    fn changed_by_last_apply(
-        &self,
-        group: &str,
-        notes: &mut Vec<String>,
-    ) -> Result<Vec<ObjectKey>, Error> {
-        let objects = OBJECTS.selecting(Some(DEFAULT_PREFIX), Some(Kind::Containers), Some(group));
-        let found = self.scan(objects.query().keys_only())?.kvs;
-        // The revision of each object's last release, and why it stays, if it does.
-        let mut releases = Vec::new();
-        for key in OBJECTS.keys(&found) {
-            let kept = self.generations(&key)?;
-            if kept.iter().any(|it| it.definition.meta.annotations.contains_key(SWARM_ID)) {
-                let problem =
-                    format!("`{group}` is a stack, whose services are deployed one by one");
-                let hint = format!("name the services, as in `smrctl rollback {key}`");
-                return Err(Error::Rollback { problem, hint });
-            }
-            let is_release = |at: &usize| {
-                kept[*at].rollback().is_none() && (*at == 0 || !kept[*at].continues(&kept[at - 1]))
-            };
-            let Some(at) = (0..kept.len()).rev().find(is_release) else { continue };
-            // A step returns with its service, unless it has changed alone.
-            if let Some(service) = kept[at].definition.step_of()
-                && self
-                    .stored_object(&service)?
-                    .is_some_and(|it| it.generation_revision() >= kept[at].generation_revision())
-            {
-                continue;
-            }
-            let stays = if kept[at..].iter().any(|it| it.rollback().is_some()) {
-                Some("was already rolled back")
-            } else {
-                (at == 0).then_some(IS_NEW)
-            };
-            releases.push((kept[at].generation_revision(), key, stays));
-        }
-        let Some(last) = releases.iter().map(|(revision, ..)| *revision).max() else {
-            let problem = format!("project `{group}` has no services");
-            let hint = "`smrctl ps` lists them as GROUP/NAME; for a single one, use `containers/GROUP/NAME`";
-            return Err(Error::Rollback { problem, hint: hint.to_owned() });
-        };
-        releases.retain(|(revision, ..)| *revision == last);
-        if releases.iter().all(|(.., stays)| *stays == Some(IS_NEW)) {
-            let problem = format!(
-                "the last apply of `{group}` only created services, which have no earlier release"
-            );
-            return Err(Error::Rollback {
-                problem,
-                hint: "remove them, or apply a working file".to_owned(),
-            });
-        }
-        // Orphans stay on the project's list until its next apply.
-        let listed = self.project(group)?.objects;
-        for key in listed.iter().filter(|it| it.kind == Kind::Containers) {
-            if !self.has_row(&OBJECTS.key(key))? {
-                notes.push(format!("`{key}` was removed, and is not restored; apply the earlier file to get it back"));
-            }
-        }
-        let mut keys = Vec::new();
-        for (_, key, stays) in releases {
-            match stays {
-                Some(why) => notes.push(format!("`{key}` {why}")),
-                None => keys.push(key),
-            }
-        }
-        Ok(keys)
     }
 }

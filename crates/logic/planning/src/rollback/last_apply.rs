@@ -1,0 +1,221 @@
+//! Which services the last apply of a project has changed.
+//!
+//! The records of its releases say so. A change that has none, such as an apply of plain definitions or one
+//! by an earlier version, is recognized by its revision instead.
+
+use std::collections::BTreeSet;
+
+use smr_keyspace::{OBJECTS, PAST_RELEASES, RELEASES};
+use smr_model::{DEFAULT_PREFIX, Kind, ObjectKey, Release, annotations::SWARM_ID};
+use smr_state::Revision;
+
+use crate::{Error, Planner};
+
+/// The last change of a service that was more than a scale, a restart or a rollback.
+#[derive(Debug)]
+struct LastChange {
+    key: ObjectKey,
+    generation: u64,
+    revision: Revision,
+    /// The service, if this is one of its steps.
+    step_of: Option<ObjectKey>,
+    is_first: bool,
+    is_rolled_back: bool,
+}
+
+/// The recorded releases of a project, newest first.
+pub(super) struct Records(Vec<Release>);
+
+impl Records {
+    fn with_previous(&self) -> impl Iterator<Item = (&Release, Option<&Release>)> {
+        self.0.iter().enumerate().map(|(at, release)| (release, self.0.get(at + 1)))
+    }
+
+    /// Returns the number of the release that has stored this generation of a service.
+    pub(super) fn release_of(&self, name: &str, generation: u64) -> Option<u64> {
+        let lists = |release: &Release| release.services.get(name) == Some(&generation);
+        let (release, _) = self.with_previous().find(|(release, previous)| {
+            release.changed.contains(name) && lists(release) && !previous.is_some_and(lists)
+        })?;
+        Some(release.number)
+    }
+
+    /// Returns the changes of the newest release that has any, unless a change without a record came later.
+    fn last_apply<'a>(&self, changes: &'a [LastChange]) -> Option<Vec<&'a LastChange>> {
+        for (release, previous) in self.with_previous() {
+            let is_later = |change: &LastChange| {
+                release.services.get(&change.key.name).is_some_and(|it| *it < change.generation)
+            };
+            if changes.iter().any(is_later) {
+                return None;
+            }
+
+            // `changed` also has what an unfinished release has started. That is this one's only if it was held back.
+            let is_own = |change: &&LastChange| {
+                let name = &change.key.name;
+                let was_held = previous.is_some_and(|it| it.gates.contains_key(name));
+                release.changed.contains(name)
+                    && (was_held
+                        || self.release_of(name, change.generation) == Some(release.number))
+            };
+            let own: Vec<_> = changes.iter().filter(is_own).collect();
+            if !own.is_empty() {
+                return Some(own);
+            }
+        }
+        None
+    }
+}
+
+/// An apply writes its objects in one transaction, so its changes are those of the newest revision.
+fn infer_last_apply(changes: &[LastChange]) -> Vec<&LastChange> {
+    let last = changes.iter().map(|change| change.revision).max();
+    changes.iter().filter(|change| Some(change.revision) == last).collect()
+}
+
+impl Planner<'_> {
+    pub(super) fn release_records(&self, group: &str) -> Result<Records, Error> {
+        let past = self.scan(PAST_RELEASES.under(group).query())?.kvs;
+        let mut releases: Vec<_> = PAST_RELEASES.readable(&past).map(|(_, it, _)| it).collect();
+        releases.extend(self.row(&RELEASES.key(group))?);
+
+        releases.reverse();
+        Ok(Records(releases))
+    }
+
+    /// Returns the services that a rollback of a project takes back, and adds notes on those that stay.
+    pub(super) fn changed_by_last_apply(
+        &self,
+        group: &str,
+        notes: &mut Vec<String>,
+    ) -> Result<Vec<ObjectKey>, Error> {
+        let all = self.last_changes(group)?;
+        let recorded = self.release_records(group)?.last_apply(&all);
+        let mut changes = recorded.unwrap_or_else(|| infer_last_apply(&all));
+
+        // A step returns with its service, unless it has changed alone.
+        let keys: BTreeSet<_> = changes.iter().map(|change| change.key.clone()).collect();
+        changes.retain(|change| change.step_of.as_ref().is_none_or(|it| !keys.contains(it)));
+
+        if changes.is_empty() {
+            let problem = format!("project `{group}` has no services");
+            let hint = "`smrctl ps` lists them as GROUP/NAME; for a single one, use `containers/GROUP/NAME`";
+            return Err(Error::Rollback { problem, hint: hint.to_owned() });
+        }
+        if changes.iter().all(|change| change.is_first && !change.is_rolled_back) {
+            let problem = format!(
+                "the last apply of `{group}` only created services, which have no earlier release"
+            );
+            let hint = "remove them, or apply a working file".to_owned();
+            return Err(Error::Rollback { problem, hint });
+        }
+
+        // Orphans stay on the project's list until its next apply.
+        let listed = self.project(group)?.objects;
+        for key in listed.iter().filter(|it| it.kind == Kind::Containers) {
+            if !self.has_row(&OBJECTS.key(key))? {
+                notes.push(format!("`{key}` was removed, and is not restored; apply the earlier file to get it back"));
+            }
+        }
+
+        let mut returning = Vec::new();
+        for LastChange { key, is_first, is_rolled_back, .. } in changes {
+            if *is_rolled_back {
+                notes.push(format!("`{key}` was already rolled back"));
+            } else if *is_first {
+                notes.push(format!("`{key}` has no earlier release, and stays"));
+            } else {
+                returning.push(key.clone());
+            }
+        }
+        Ok(returning)
+    }
+
+    fn last_changes(&self, group: &str) -> Result<Vec<LastChange>, Error> {
+        let objects = OBJECTS.selecting(Some(DEFAULT_PREFIX), Some(Kind::Containers), Some(group));
+        let found = self.scan(objects.query().keys_only())?.kvs;
+
+        let mut changes = Vec::new();
+        for key in OBJECTS.keys(&found) {
+            let kept = self.generations(&key)?;
+            if kept.iter().any(|it| it.definition.meta.annotations.contains_key(SWARM_ID)) {
+                let problem =
+                    format!("`{group}` is a stack, whose services are deployed one by one");
+                let hint = format!("name the services, as in `smrctl rollback {key}`");
+                return Err(Error::Rollback { problem, hint });
+            }
+
+            let is_change = |at: &usize| {
+                kept[*at].rollback().is_none() && (*at == 0 || !kept[*at].continues(&kept[at - 1]))
+            };
+            let Some(at) = (0..kept.len()).rev().find(is_change) else { continue };
+            changes.push(LastChange {
+                key,
+                generation: kept[at].generation,
+                revision: kept[at].generation_revision(),
+                step_of: kept[at].definition.step_of(),
+                is_first: at == 0,
+                is_rolled_back: kept[at..].iter().any(|it| it.rollback().is_some()),
+            });
+        }
+        Ok(changes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use smr_model::Gate;
+
+    use super::*;
+
+    /// Returns a release that gives the services `a` and `b` these generations.
+    fn release(number: u64, generations: [u64; 2], changed: &[&str]) -> Release {
+        Release {
+            number,
+            services: ["a", "b"].map(str::to_owned).into_iter().zip(generations).collect(),
+            changed: changed.iter().map(|name| (*name).to_owned()).collect(),
+            ..Release::default()
+        }
+    }
+
+    /// Returns the services of the last apply. Each has changed in a transaction of its own.
+    fn last_apply(newest_first: &[&Release], generations: [u64; 2]) -> Option<String> {
+        let change = |((name, generation), revision)| LastChange {
+            key: ObjectKey::new(Kind::Containers, "shop", name),
+            generation,
+            revision,
+            step_of: None,
+            is_first: false,
+            is_rolled_back: false,
+        };
+        let changes: Vec<_> =
+            ["a", "b"].into_iter().zip(generations).zip(1..).map(change).collect();
+
+        let records = Records(newest_first.iter().copied().cloned().collect());
+        Some(records.last_apply(&changes)?.iter().map(|it| it.key.name.as_str()).collect())
+    }
+
+    #[test]
+    fn the_record_names_the_services_of_an_apply_however_many_transactions_it_took() {
+        let (first, second) = (release(1, [1, 1], &["a", "b"]), release(2, [2, 2], &["a", "b"]));
+        assert_eq!(last_apply(&[&second, &first], [2, 2]).unwrap(), "ab");
+
+        let scale = release(3, [3, 2], &["a"]);
+        assert_eq!(last_apply(&[&scale, &second, &first], [2, 2]).unwrap(), "ab");
+    }
+
+    #[test]
+    fn a_service_of_an_unfinished_release_belongs_to_the_next_only_if_it_was_held_back() {
+        let (mut failed, fix) = (release(2, [2, 2], &["a", "b"]), release(3, [2, 3], &["a", "b"]));
+        assert_eq!(last_apply(&[&fix, &failed], [2, 3]).unwrap(), "b");
+
+        failed.gates.insert("a".to_owned(), Gate::default());
+        assert_eq!(last_apply(&[&fix, &failed], [2, 3]).unwrap(), "ab");
+    }
+
+    #[test]
+    fn a_later_change_without_a_record_is_left_to_the_revisions() {
+        assert_eq!(last_apply(&[&release(1, [1, 1], &["a", "b"])], [2, 1]), None);
+        assert_eq!(last_apply(&[], [1, 1]), None);
+    }
+}
