@@ -53,6 +53,19 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
+    /// Returns whether a rule that the user wrote excludes the node. The home node is only a default.
+    pub(crate) fn is_by_rule(self, rules: &Rules) -> bool {
+        match self {
+            Self::NotAllowed => matches!(rules.mode, crate::rules::Mode::Specific(_)),
+            Self::Constraint(_)
+            | Self::Platform
+            | Self::Affinity(_)
+            | Self::AntiAffinity
+            | Self::MaxPerNode => true,
+            _ => false,
+        }
+    }
+
     fn filter(self) -> &'static str {
         match self {
             Self::Removed | Self::Down => "health",

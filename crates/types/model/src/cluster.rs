@@ -42,8 +42,7 @@ impl Assignment {
     /// Returns whether the replica runs on a node that violates its placement rules because no
     /// other node was eligible.
     pub fn is_misplaced(&self) -> bool {
-        self.node.is_some()
-            && self.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::Unschedulable)
+        self.node.is_some() && self.reason.as_ref().is_some_and(Reason::is_about_fit)
     }
 
     /// Returns whether the replica stays on its drained node on purpose, so that the drain need not

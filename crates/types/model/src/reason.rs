@@ -21,6 +21,11 @@ impl Reason {
         Self { code, message: message.into() }
     }
 
+    /// Returns whether the scheduler has found no node that fits.
+    pub fn is_about_fit(&self) -> bool {
+        matches!(self.code, ReasonCode::Unschedulable | ReasonCode::Misplaced)
+    }
+
     /// Returns whether data needs attention, whatever the replica's state.
     pub fn is_about_data(&self) -> bool {
         self.code.blame() == Blame::Data
@@ -117,6 +122,8 @@ reason_codes! {
     // ---- Placement
     /// It fits on no node.
     Unschedulable: Cluster,
+    /// It runs on a node that its placement rules exclude, because it cannot move.
+    Misplaced: Definition,
     /// The leader has assigned no node yet.
     NoNode: Nobody,
     /// A node has its container, but no assignment for it.
@@ -220,6 +227,8 @@ reason_codes! {
     ReadinessFailed: Application,
     /// A liveness check failed.
     LivenessFailed: Application,
+    /// It counts as ready, but the health check of its image has yet to pass.
+    HealthStarting: Nobody,
     /// Its health check fails in the engine.
     Unhealthy: Application,
     /// It accepts no connections on the port of a route.

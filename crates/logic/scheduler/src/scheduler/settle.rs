@@ -6,7 +6,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_model::{Availability, Reason, ReasonCode, spec::Reschedule};
+use smr_model::{Availability, Reason, ReasonCode, shell_word, spec::Reschedule};
 
 use super::{
     Scheduler,
@@ -253,7 +253,7 @@ impl Scheduler {
                 (_, Some(refusal)) if improve => Some(match view.best(&self.nodes, entry, item) {
                     Some(better) => (better, Decision::Node(self.nodes.id(better))),
                     // A node that no longer fits is better than none.
-                    None => (node, self.stay_unfit(entry, node, refusal)),
+                    None => (node, self.stay_unfit(&view, entry, item, node, refusal)),
                 }),
                 _ => None,
             };
@@ -311,16 +311,50 @@ impl Scheduler {
         }
     }
 
-    fn stay_unfit(&self, entry: &WorkloadEntry, node: u32, refusal: Refusal) -> Decision {
+    fn stay_unfit(
+        &self,
+        view: &NodeEvaluator,
+        entry: &WorkloadEntry,
+        item: &ReplicaEntry,
+        node: u32,
+        refusal: Refusal,
+    ) -> Decision {
         if matches!(refusal, Refusal::DiskLow | Refusal::StartFailed) {
             // The replica may be failing for another reason, which its status names.
             return Decision::Node(self.nodes.id(node));
         }
-        let formatter = words(&self.nodes, entry, None);
-        let why = formatter.describe(refusal).message;
-        let text = format!("node {} no longer fits: it {why}; no other node fits", self.name(node));
-        let reason = Reason::new(ReasonCode::Unschedulable, text);
-        Decision::Waiting { node: self.nodes.id(node), reason }
+
+        let why = words(&self.nodes, entry, None).describe(refusal).message;
+        let way_out = self.suggest_move(view, entry, item, node);
+        let way_out = way_out.as_deref().unwrap_or("no other node fits");
+        let text = format!("node {} no longer fits: it {why}; {way_out}", self.name(node));
+
+        let is_excluded = refusal.is_by_rule(&entry.workload.rules);
+        let code = if is_excluded { ReasonCode::Misplaced } else { ReasonCode::Unschedulable };
+        Decision::Waiting { node: self.nodes.id(node), reason: Reason::new(code, text) }
+    }
+
+    /// Names the command that moves a replica, if only its data keeps it from a node that fits.
+    fn suggest_move(
+        &self,
+        view: &NodeEvaluator,
+        entry: &WorkloadEntry,
+        item: &ReplicaEntry,
+        node: u32,
+    ) -> Option<String> {
+        let data = item.data_on.filter(|data| *data == self.nodes.id(node))?;
+        let lacks_only_data = |other: &u32| {
+            view.refusals(&self.nodes, entry, item, *other, false) == [Refusal::DataElsewhere(data)]
+        };
+        let target = self.nodes.info(self.nodes.members().find(lacks_only_data)?)?;
+
+        let key = entry.key(item);
+        Some(format!(
+            "its data is there, and `smrctl volume move {}/{} {}` moves both",
+            key.group,
+            key.generated_name(),
+            shell_word(&target.name)
+        ))
     }
 
     /// Places an object's queued replicas and returns whether any was placed.
@@ -512,7 +546,7 @@ impl Scheduler {
         }
         match view.refusal(&self.nodes, entry, item, node, true) {
             None => Decision::Node(self.nodes.id(node)),
-            Some(refusal) => self.stay_unfit(entry, node, refusal),
+            Some(refusal) => self.stay_unfit(view, entry, item, node, refusal),
         }
     }
 
@@ -575,8 +609,8 @@ impl Scheduler {
         let Some(entry) = self.workloads.get_mut(replica.0) else { return };
         let item = &mut entry.items[replica.1 as usize];
         item.changed = false;
-        item.misplaced = decision.node().is_some()
-            && decision.reason().is_some_and(|reason| reason.code == ReasonCode::Unschedulable);
+        item.misplaced =
+            decision.node().is_some() && decision.reason().is_some_and(Reason::is_about_fit);
         if item.decision.as_ref() != Some(&decision) {
             item.decision = Some(decision.clone());
             let key = entry.key(&entry.items[replica.1 as usize]);

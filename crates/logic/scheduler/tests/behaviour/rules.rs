@@ -455,6 +455,23 @@ fn a_drain_leaves_running_what_no_other_node_can_run() {
 }
 
 #[test]
+fn a_replica_that_its_data_keeps_on_an_excluded_node_names_the_move() {
+    let spec = placed(1, |it| it.constraints = vec!["node.labels.disk==ssd".to_owned()]);
+    let pinned = Replica { changed: true, data_on: Some(1), ..on(1, 1) };
+    let web = object("web", &spec).with_replicas(vec![pinned]);
+    let nodes = vec![node(1), node(2), labelled(3, "disk", "ssd")];
+    let mut scheduler = Scheduler::from_cluster(&cluster(nodes, vec![web]));
+    scheduler.settle(now());
+
+    let replica = key("web", 1);
+    let decision = scheduler.decision(&replica).unwrap();
+    let reason = decision.reason().unwrap();
+    let command = format!("`smrctl volume move {}/{} n3`", replica.group, replica.generated_name());
+    assert_eq!((decision.node(), &reason.code), (Some(1), &ReasonCode::Misplaced));
+    assert!(reason.message.contains(&command), "{}", reason.message);
+}
+
+#[test]
 fn rules_that_no_node_satisfies_stop_nothing() {
     let spec = placed(1, |it| it.constraints = vec!["node.labels.disk==ssd".to_owned()]);
     let changed = Replica { changed: true, ..on(1, 1) };
