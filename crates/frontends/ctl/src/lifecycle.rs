@@ -9,11 +9,15 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey, ObjectRef, ReplicaKey, ReplicaState, ReplicaStatus};
+use smr_model::{Kind, ObjectKey, ObjectRef, ReplicaKey, ReplicaState, ReplicaStatus, Serving};
 use smr_wire::{ReplicaQuery, RestartQuery, StopQuery};
 
 use super::{DONE, Outcome, replica::with_replica, rollout, waiting};
-use crate::{selection::services_of_project, wait_state::ReadinessWait, waiting::Check};
+use crate::{
+    selection::services_of_project,
+    wait_state::{ReadinessWait, serving},
+    waiting::Check,
+};
 
 /// Returns the argument itself, or if it names a project, those of its services that have a replica for
 /// which `is_meant` holds, dependencies first.
@@ -208,11 +212,14 @@ pub(crate) async fn wait_until_ready(
     is_new: impl Fn(&ReplicaStatus) -> bool,
     args: &WaitArgs,
 ) -> Outcome {
-    let check = |status: &ReplicaStatus| match status {
+    let check = |status: &ReplicaStatus| match serving(status) {
         _ if !is_new(status) => Check::Waiting,
-        _ if status.has_failed() => Check::Failed,
-        _ if status.is_up() => Check::Done,
-        _ => Check::Waiting,
+        Serving::Starting | Serving::Retrying { .. } | Serving::Unknown => Check::Waiting,
+        Serving::Failed { .. } => Check::Failed,
+        // The wait for the verdicts reports what is wrong with one that has started.
+        Serving::Yes | Serving::Impaired { .. } | Serving::Finished | Serving::Stopped => {
+            Check::Done
+        }
     };
     let started = std::time::Instant::now();
     waiting::each(settings, client, replicas, "ready", check, args.timeout.0).await?;

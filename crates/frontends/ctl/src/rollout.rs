@@ -67,6 +67,7 @@ async fn status(settings: &Settings, args: &RolloutStatusArgs) -> Outcome {
 
     let key = containers_key(settings, &args.resource.resource).await?;
     let client = settings.client()?;
+    let started = Instant::now();
     let view = match args.wait {
         false => client.rollout(&key.group, &key.name).await?,
         true => wait(settings, &client, &key, args.timeout.0).await?,
@@ -89,10 +90,18 @@ async fn status(settings: &Settings, args: &RolloutStatusArgs) -> Outcome {
     let failure = view.verdict.as_ref().filter(|verdict| verdict.state == ReleaseState::Failed);
     let failure = failure.map(|verdict| waiting::release_failed(&key, &verdict.message));
 
-    match stop_error(&view, generation).or(failure).filter(|_| args.wait) {
-        Some(err) => Err(err),
-        None => Ok(DONE),
+    if !args.wait {
+        return Ok(DONE);
     }
+    if let Some(error) = stop_error(&view, generation).or(failure) {
+        return Err(error);
+    }
+
+    // The rollout may have ended long ago, and says nothing about whether the replicas work now.
+    let remaining = args.timeout.0.saturating_sub(started.elapsed());
+    let outcome = waiting::until_working(&client, key, remaining).await;
+    outcome.map_err(|error| waiting::with_total_timeout(error, args.timeout.0))?;
+    Ok(DONE)
 }
 
 /// Waits until the rollout is finished or needs intervention.

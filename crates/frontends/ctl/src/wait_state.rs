@@ -5,8 +5,9 @@ use std::{
     time::Duration,
 };
 
+use jiff::Timestamp;
 use smr_model::{
-    Kind, ObjectKey, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus,
+    Kind, ObjectKey, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus, Serving,
     spec::{Condition, Dependency},
 };
 use smr_wire::{AppliedRelease, AwaitedService, VerdictRequest, WatchEvent, WatchKind};
@@ -117,7 +118,9 @@ impl ReadinessWait {
 
     /// Returns a line for each replica that a user has to act on.
     pub(crate) fn failed(&self) -> Vec<String> {
-        self.current().filter(|replica| replica.has_failed()).map(line).collect()
+        let has_failed =
+            |replica: &&ReplicaStatus| matches!(serving(replica), Serving::Failed { .. });
+        self.current().filter(has_failed).map(line).collect()
     }
 
     /// Restricts the wait to these replicas of one object.
@@ -135,13 +138,23 @@ impl ReadinessWait {
         self.current().filter(is_failing).min_by_key(|it| (it.ready, it.state == ReadinessCheck))
     }
 
-    /// Returns whether a replica is ready. A job that another service needs completed, like a migration, must have ended.
-    pub(crate) fn is_done(&self, replica: &ReplicaStatus) -> bool {
+    /// Returns whether a replica counts in the progress. A job that another service needs completed, like a migration,
+    /// must have ended.
+    fn is_done(&self, replica: &ReplicaStatus) -> bool {
         let key = &replica.key;
         let names_it = |it: &Dependency| {
             it.group == key.group && (it.name == key.name || it.name == key.generated_name())
         };
-        replica.is_up() && (replica.state.is_inactive() || !self.awaited_jobs.iter().any(names_it))
+
+        match serving(replica) {
+            Serving::Finished | Serving::Stopped => true,
+            Serving::Yes => !self.awaited_jobs.iter().any(names_it),
+            Serving::Starting
+            | Serving::Retrying { .. }
+            | Serving::Impaired { .. }
+            | Serving::Failed { .. }
+            | Serving::Unknown => false,
+        }
     }
 
     /// Returns the objects with replicas that a user has stopped, which a wait passes over.
@@ -278,6 +291,11 @@ impl ReadinessWait {
         let wanted = self.wanted.iter().map(number).sum();
         (ready.min(wanted), wanted)
     }
+}
+
+/// Returns whether a replica works, as its node has said.
+pub(crate) fn serving(replica: &ReplicaStatus) -> Serving {
+    replica.reported_serving_state(Timestamp::now())
 }
 
 /// Formats a replica with its state and reason.

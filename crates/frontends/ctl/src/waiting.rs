@@ -25,7 +25,11 @@ use smr_model::{ObjectKey, ReplicaKey, ReplicaStatus};
 use smr_wire::{StreamItem, WatchEvent, WatchKind, WatchQuery};
 use tokio::time::Instant;
 
-pub(crate) use self::{ready::ready, removed::removed, verdicts::release_failed};
+pub(crate) use self::{
+    ready::ready,
+    removed::removed,
+    verdicts::{release_failed, until_working},
+};
 use super::nodes::Evacuation;
 use crate::wait_state::{ReadinessWait, line};
 

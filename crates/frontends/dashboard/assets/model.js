@@ -22,11 +22,14 @@ export const worst = (levels) => levels.reduce((one, other) => (ORDER[other] < O
 /** Returns the worst problem of each replica or workload. @param {Need[]} needs worst first @param {"replicas" | "workloads"} of */
 export const needsBy = (needs, of) => new Map([...needs].reverse().flatMap((need) => need[of].map((key) => /** @type {[string, Need]} */ ([key, need]))));
 
-/** Returns the level of a replica's problem; without one, whether it is still on its way. @param {Api.ReplicaStatus} status @param {Map<string, Need>} byReplica @returns {Level} */
-export function levelOf(status, byReplica) {
-  const isUp = (status.state === "running" && status.ready) || ["completed", "stopped", "scheduled"].includes(status.state);
-  return byReplica.get(`${status.key.group}/${fullName(status)}`)?.level ?? (isUp && !status.nodeDown ? "good" : "busy");
-}
+/** The level of a replica that no problem names. @type {Record<Api.Serving["state"], Level>} */
+const SERVING_LEVELS = { yes: "good", finished: "good", stopped: "good", starting: "busy", retrying: "busy", impaired: "busy", failed: "busy", unknown: "busy" };
+
+/** Returns the cluster's answer to whether a replica works now. @param {Api.ReplicaStatus} status */
+const servingOf = (status) => status.servingState?.state ?? "unknown";
+
+/** Returns the level of a replica's problem; without one, whether it works. @param {Api.ReplicaStatus} status @param {Map<string, Need>} byReplica @returns {Level} */
+export const levelOf = (status, byReplica) => byReplica.get(`${status.key.group}/${fullName(status)}`)?.level ?? SERVING_LEVELS[servingOf(status)];
 
 /** Returns the state to show. The state from a down node may be stale. @param {Api.ReplicaStatus} status */
 export const stateOf = (status) => (status.nodeDown ? "node_down" : status.state);
@@ -115,10 +118,10 @@ export function workloads(objects, replicas, rollouts, needs) {
     const [group, name] = object ? [object.key.group, object.key.name] : [list[0].key.group, list[0].key.name];
     list.sort((one, other) => one.key.index - other.key.index);
     const each = spec.spread || spec.placement?.strategy === "global";
-    const idle = list.filter((status) => ["stopped", "scheduled"].includes(status.state)).length;
+    const idle = list.filter((status) => servingOf(status) === "stopped").length;
     const wanted = !object ? 0 : Math.max(0, (each ? list.length : (spec.replicas ?? 1)) - idle);
     const levels = list.map((status) => levelOf(status, byReplica));
-    const ready = list.filter((status, at) => (status.ready || status.state === "completed") && levels[at] === "good").length;
+    const ready = list.filter((status) => ["yes", "finished"].includes(servingOf(status))).length;
     const rollout = rollouts.get(key)?.rollout;
     const need = byWorkload.get(key);
     const isChanging = ready < wanted || rollout?.state === "paused";

@@ -132,7 +132,10 @@ impl State {
         key
     }
 
-    pub(crate) fn put_replica(&mut self, status: ReplicaStatus) -> String {
+    pub(crate) fn put_replica(&mut self, mut status: ReplicaStatus) -> String {
+        // The pages have no rules of their own, and `smrctl dashboard` may follow a node of 0.6.
+        status.serving_state = Some(status.reported_serving_state(jiff::Timestamp::now()));
+
         let key = format!("{}/{}", status.key.group, status.key.generated_name());
         self.table.put(List::Replicas, &key, &json(&status));
         self.replicas.insert(key.clone(), status);

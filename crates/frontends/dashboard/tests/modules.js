@@ -15,7 +15,7 @@ const NOW = Date.parse("2026-01-31T10:00:00Z");
 const before = (seconds) => new Date(NOW - seconds * 1000).toISOString();
 
 const status = (index, more = {}) => ({
-  key: { group: "shop", name: "web", index }, state: "running", ready: true, since: before(500), generation: 2, restarts: 0, node: `n${index}`, ...more,
+  key: { group: "shop", name: "web", index }, state: "running", ready: true, servingState: { state: "yes" }, since: before(500), generation: 2, restarts: 0, node: `n${index}`, ...more,
 });
 const object = (more = {}) => ({
   key: { kind: "containers", group: "shop", name: "web" }, generation: 2,
@@ -42,14 +42,21 @@ test("an address is read as it was written", () => {
 
 test("no status is bad unless the cluster lists a problem", () => {
   for (const state of ["pending", "backoff", "failed", "a_new_state"]) {
-    const waiting = work([status(1), status(2), status(3, { state, ready: false })]);
+    const waiting = work([status(1), status(2), status(3, { state, ready: false, servingState: { state: "starting" } })]);
     assert.deepEqual([waiting.level, waiting.ready, workloadState(waiting, true).state], ["busy", 2, state]);
   }
 });
 
+test("a replica counts as ready by the cluster's answer alone", () => {
+  const shown = (state) => (({ ready, levels }) => [ready, levels[0]])(work([status(1, { servingState: { state } })]));
+  for (const state of ["starting", "retrying", "impaired", "failed", "unknown"]) assert.deepEqual(shown(state), [0, "busy"], state);
+  assert.deepEqual(["yes", "finished", "stopped"].map(shown), [[1, "good"], [1, "good"], [0, "good"]]);
+});
+
 test("a problem marks exactly the replicas and workloads that it names", () => {
   const crashing = problem("containers/shop/shop-web-2", "crashing", { services: ["shop/web"], replicas: keys(2, 3) });
-  const found = work(THREE, crashing);
+  const impaired = { servingState: { state: "impaired" } };
+  const found = work([status(1), status(2, impaired), status(3, impaired)], crashing);
   assert.deepEqual([found.levels, found.ready, workloadState(found, true).state], [["good", "bad", "bad"], 1, "crashing"]);
   assert.equal(found.need.title, "replicas 2, 3");
 

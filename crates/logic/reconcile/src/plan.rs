@@ -6,6 +6,7 @@
 mod action;
 mod facts;
 mod gate;
+mod image_check;
 mod in_place;
 mod kept;
 mod observe;
@@ -197,7 +198,12 @@ impl Planner<'_> {
             |main: &ObservedContainer| main.is_running() && main.state != EngineState::Paused;
         let probe_is_moot = matches!(kind, ActionKind::Readiness | ActionKind::Liveness)
             && !self.replica.main.as_ref().is_some_and(can_respond);
+        // The early check of a container that already serves must not delay the report of an outage.
+        let delays_report = kind == ActionKind::Readiness
+            && self.replica.status.ready
+            && (desired.disconnected.is_some() || self.replica.engine_down.is_some());
         probe_is_moot
+            || delays_report
             || desired.lost_namespace.is_some()
             || self.replica.must_stop()
             || self.replica.is_suspended()
@@ -449,7 +455,8 @@ impl Planner<'_> {
         self.replica.status.reason = self
             .crash_loop_reason()
             .or_else(|| self.unhealthy_reason(target, main))
-            .or_else(|| self.replica.refused_route(&target.rendered));
+            .or_else(|| self.replica.refused_route(&target.rendered))
+            .or_else(|| self.unproven_reason(desired, target, main));
         if self.replica.previous.is_some() && self.remove_previous(target) {
             return;
         }
@@ -458,6 +465,7 @@ impl Planner<'_> {
         }
 
         self.check_liveness(target, main);
+        self.check_image_early(target, main);
     }
 
     fn check_readiness(&mut self, target: &Arc<RenderedTarget>, main: &ObservedContainer) {

@@ -121,7 +121,7 @@ fn free_texts(status: &mut ReplicaStatus) -> Vec<&mut String> {
         generation: _, spec_hash: _, image: _, image_digest: _, image_state: _, container_id: _,
         engine_state: _, exit_code: _, restarts: _, quick_deaths: _, interrupted: _, started_at: _,
         retry_at: _, restart_token: _, restart_attempts: _, ports: _, route_ports: _, exposure: _,
-        docker_name: _, open_routes: _,
+        docker_name: _, open_routes: _, serving_state: _,
         superseded_container_id: _, dependencies: _, addresses: _, serving: _, serving_v6: _,
     } = status;
     let mut texts: Vec<&mut String> = warnings.iter_mut().collect();

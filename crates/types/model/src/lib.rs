@@ -48,6 +48,7 @@ mod run_state;
 mod schedule;
 mod schema;
 mod service_addresses;
+mod serving;
 mod shape;
 mod socket_access;
 pub mod spec;
@@ -129,6 +130,7 @@ pub use schedule::{
 };
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
+pub use serving::Serving;
 /// Quotes a name or path for a suggested command, which users paste into a shell.
 pub use shell_words::quote as shell_word;
 pub use smr_values::{constraint, pattern};

@@ -6,9 +6,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Blame, ObjectKey, Owner, ReasonCode, ReplicaState, ReplicaStatus, Rollout, RolloutState,
-};
+use crate::{ObjectKey, Owner, ReplicaState, ReplicaStatus, Rollout, RolloutState};
 
 /// How far a generation or a release has got.
 #[derive(
@@ -212,12 +210,6 @@ impl Rollout {
 }
 
 impl ReplicaStatus {
-    /// Returns whether the replica is serving, has completed or is stopped. The state alone is not
-    /// enough: a replica on a down node keeps its last known state.
-    pub fn is_up(&self) -> bool {
-        self.state.is_done() && (self.ready || self.state.is_inactive())
-    }
-
     /// Returns whether clients may get an answer from it, or from its previous container.
     pub fn may_serve(&self) -> bool {
         let has_failed_at_create = self.state == ReplicaState::DaemonFailure
@@ -229,23 +221,5 @@ impl ReplicaStatus {
     pub fn has_unconfirmed_route(&self) -> bool {
         let mut open = self.open_routes.iter();
         open.any(|(route, port)| self.route_ports.get(route).is_some_and(|now| now != port))
-    }
-
-    /// Returns whether a user has to act: the replica has failed or is in a crash loop, or the engine
-    /// rejects its definition. The node may keep retrying.
-    pub fn has_failed(&self) -> bool {
-        match self.state {
-            ReplicaState::Failed | ReplicaState::Backoff => true,
-            ReplicaState::Running => self.is_not_listening() && self.has_unconfirmed_route(),
-            ReplicaState::DaemonFailure => self.reason.as_ref().is_some_and(|reason| {
-                // Other faults of a node may pass, but these need a change of its setup or a user's word.
-                reason.code.blame() == Blame::Definition
-                    || matches!(
-                        reason.code,
-                        ReasonCode::SecretsUnavailable | ReasonCode::EmptyStart
-                    )
-            }),
-            _ => false,
-        }
     }
 }

@@ -292,6 +292,9 @@ pub struct ReplicaStatus {
     /// Whether its node is down, in which case `state` is the last one reported. Not stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub node_down: bool,
+    /// Whether it works now. The node that answers a request adds this; nodes of 0.6 do not. Not stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serving_state: Option<crate::Serving>,
     /// Generation of the object this status is about.
     pub generation: u64,
     /// Keyed digest of the rendered specification the container was created from.
@@ -461,6 +464,7 @@ impl ReplicaStatus {
             ready: false,
             awaits_peers: false,
             node_down: false,
+            serving_state: None,
             generation: 0,
             spec_hash: String::new(),
             image: String::new(),

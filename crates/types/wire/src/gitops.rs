@@ -232,9 +232,9 @@ pub struct GitopsView {
     pub directory: String,
     /// Whether changes are applied automatically.
     pub automatic_sync: bool,
-    /// Number of ready replicas of its objects.
+    /// Number of replicas of its objects that work now.
     pub ready: u32,
-    /// Desired number of replicas of its objects.
+    /// Number of replicas of its objects that are meant to run.
     pub replicas: u32,
     /// Pending requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

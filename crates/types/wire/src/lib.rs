@@ -96,8 +96,8 @@ pub use placement::{
 };
 pub use reach::{ReachOutcome, ReachRequest, ReachResponse, ReachResult};
 pub use releases::{
-    AppliedRelease, AwaitedRemoval, AwaitedService, ObjectVerdict, ProjectView, ServiceVerdict,
-    VerdictList, VerdictRequest,
+    AppliedRelease, AwaitedRemoval, AwaitedService, BrokenReplica, ObjectVerdict, ProjectView,
+    ServiceVerdict, VerdictList, VerdictRequest,
 };
 pub use replicas::{
     FilesQuery, Image, ImageList, LogQuery, PortQuery, ReplicaDetail, ReplicaList, ReplicaQuery,

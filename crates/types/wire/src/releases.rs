@@ -2,9 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use smr_model::{ObjectKey, Release, ReleaseStatus, ReplicaKey, RolloutState};
+use smr_model::{
+    ObjectKey, Release, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaStatus, RolloutState,
+    Serving,
+};
 
 /// The release that a project has after an apply.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -142,4 +146,51 @@ pub struct ServiceVerdict {
     /// For a replica, how often it has exited. A change shows a crash between two answers.
     #[serde(default)]
     pub restarts: u32,
+    /// While the verdict is that all replicas are ready, those that do not work now. A node of 0.6 does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broken: Option<Vec<BrokenReplica>>,
+}
+
+/// A replica that has become ready, and does not work now.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BrokenReplica {
+    /// The replica.
+    pub key: ReplicaKey,
+    /// What is wrong.
+    pub reason: smr_model::Reason,
+}
+
+impl ServiceVerdict {
+    /// Creates a verdict that says nothing about the present state yet.
+    pub fn new(key: ObjectKey, status: ReleaseStatus) -> Self {
+        Self { key, status, rollout: None, monitor_millis: None, restarts: 0, broken: None }
+    }
+
+    /// Adds whether the replicas work now. The wait goes on while one has yet to show that.
+    pub fn add_present_state<'a>(
+        &mut self,
+        replicas: impl IntoIterator<Item = &'a ReplicaStatus>,
+        now: Timestamp,
+    ) {
+        let broken = self.broken.insert(Vec::new());
+        if !self.status.state.is_up() {
+            return;
+        }
+
+        for replica in replicas {
+            match replica.serving_state(now) {
+                Serving::Yes | Serving::Finished | Serving::Stopped => {}
+                Serving::Starting | Serving::Unknown => {
+                    self.status.state = ReleaseState::Progressing
+                }
+                Serving::Retrying { reason } => {
+                    let message = format!("replica {}: {}", replica.key.index, reason.message);
+                    self.status = ReleaseStatus::new(ReleaseState::Progressing, message);
+                }
+                Serving::Impaired { reason } | Serving::Failed { reason } => {
+                    broken.push(BrokenReplica { key: replica.key.clone(), reason });
+                }
+            }
+        }
+    }
 }

@@ -6,6 +6,7 @@ pub(crate) mod scope;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::StreamExt as _;
+use jiff::Timestamp;
 use smr_keyspace::{Change, EVENTS, HEALTH, OBJECTS, ROLLOUTS, STOPS, service_object};
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaStatus};
 use smr_planning::{NodeStates, ReplicaRecords, StoredRecord};
@@ -20,6 +21,7 @@ use crate::{
         stream::{Items, Translate, follow},
         watch::{nodes::SentNodes, scope::Scope},
     },
+    now,
 };
 
 impl EventsHandle<'_> {
@@ -72,6 +74,7 @@ impl EventsHandle<'_> {
         let mut state = WatchState {
             control: self.control.clone(),
             known,
+            expiries: BTreeMap::new(),
             states: self.control.planner().node_states()?,
             nodes,
             scope,
@@ -79,7 +82,10 @@ impl EventsHandle<'_> {
             revision: before,
         };
         let initial = match query.from {
-            Some(_) => state.poll()?,
+            Some(_) => {
+                state.note_expiries();
+                state.poll()?
+            }
             None => stream_items(state.snapshot(head)?),
         };
         follow(self.control.store(), initial, range, start, state)
@@ -91,6 +97,8 @@ struct WatchState {
     control: Control,
     scope: Scope,
     known: BTreeMap<ReplicaKey, ReplicaRecords>,
+    /// When replicas count as recovered from their crashes. Nothing is written then, but they must be sent again.
+    expiries: BTreeMap<ReplicaKey, Timestamp>,
     states: NodeStates,
     nodes: Option<SentNodes>,
     /// First revision to send.
@@ -114,22 +122,51 @@ impl Translate for WatchState {
     }
 
     fn needs_polling(&self) -> bool {
-        self.nodes.is_some()
+        self.nodes.is_some() || self.scope.includes(Watched::Replicas)
     }
 
     fn poll(&mut self) -> Result<Vec<StreamItem>, Error> {
         // The client may be resuming from another node that is ahead of this one.
-        let is_caught_up = self.revision + 1 >= self.from;
-        match &mut self.nodes {
-            Some(nodes) if is_caught_up && nodes.is_outdated(&self.control) => {
-                Ok(stream_items(nodes.refresh(&self.control, self.revision)?))
-            }
-            _ => Ok(Vec::new()),
+        if self.revision + 1 < self.from {
+            return Ok(Vec::new());
         }
+
+        let mut events = self.recovered_replicas();
+        if let Some(nodes) = &mut self.nodes
+            && nodes.is_outdated(&self.control)
+        {
+            events.extend(nodes.refresh(&self.control, self.revision)?);
+        }
+        Ok(stream_items(events))
     }
 }
 
 impl WatchState {
+    fn statuses(&self) -> Vec<ReplicaStatus> {
+        let views = self.known.iter().filter_map(|(key, records)| records.merge(key, &self.states));
+        views.map(|view| view.status).collect()
+    }
+
+    /// Notes the expiries of the replicas that a resuming client has from its earlier watch.
+    fn note_expiries(&mut self) {
+        let now = now();
+        for status in self.statuses() {
+            self.expiries.extend(status.serving_state_expiry(now).map(|at| (status.key, at)));
+        }
+    }
+
+    fn recovered_replicas(&mut self) -> Vec<WatchEvent> {
+        let now = now();
+        let due: Vec<_> = self.expiries.extract_if(.., |_, at| *at <= now).collect();
+
+        let mut events = Vec::new();
+        for (key, _) in due {
+            let view = self.known.get(&key).and_then(|records| records.merge(&key, &self.states));
+            events.extend(view.map(|view| self.replica(view.status, self.revision)));
+        }
+        events
+    }
+
     /// Returns everything in scope at a revision, followed by [`WatchKind::Synced`].
     fn snapshot(&mut self, revision: Revision) -> Result<Vec<WatchEvent>, Error> {
         let mut events = Vec::new();
@@ -140,9 +177,9 @@ impl WatchState {
                 events.extend(key.map(|key| self.object(key, kv)).transpose()?);
             }
         }
-        let records = self.known.iter();
-        let views = records.filter_map(|(key, records)| records.merge(key, &self.states));
-        events.extend(views.map(|view| self.replica(view.status, revision)));
+        for status in self.statuses() {
+            events.push(self.replica(status, revision));
+        }
         if self.scope.includes(Watched::Rollouts) {
             let found = self.control.scan(ROLLOUTS.query().at(revision))?;
             for kv in &found.kvs {
@@ -230,7 +267,11 @@ impl WatchState {
         Ok(WatchEvent { rollout, ..event })
     }
 
-    fn replica(&self, status: ReplicaStatus, revision: Revision) -> WatchEvent {
+    fn replica(&mut self, mut status: ReplicaStatus, revision: Revision) -> WatchEvent {
+        let now = now();
+        status.serving_state = Some(status.serving_state(now));
+        self.expiries.extend(status.serving_state_expiry(now).map(|at| (status.key.clone(), at)));
+
         let key = replica_object(&status.key);
         let event = self.event(WatchKind::Put, Watched::Replicas, key, revision);
         WatchEvent { replica: Some(status), ..event }

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use smr_keyspace::{GITOPS, GITOPS_REQUESTS, OBJECTS, RowKey};
 use smr_model::{
-    Definition, Event, Kind, ObjectKey, ReasonCode, ReplicaKey, Spec, hide_login, spec::GitopsSpec,
+    Definition, Event, Kind, ObjectKey, ReasonCode, ReplicaKey, Serving, Spec, hide_login,
+    spec::GitopsSpec,
 };
 use smr_planning::{Actor, Disclosure};
 use smr_state::{Revision, Txn};
@@ -24,7 +25,7 @@ fn release_request(group: &str, name: &str) -> RowKey<GitopsRequest> {
     GITOPS_REQUESTS.key(((group, name), "release"))
 }
 
-/// Ready and total replica counts, by group and name.
+/// How many replicas work, and how many are meant to run, by group and name.
 type ReplicaCounts = BTreeMap<(String, String), (u32, u32)>;
 
 impl ProjectsHandle<'_> {
@@ -58,16 +59,27 @@ impl ProjectsHandle<'_> {
         found.pop().ok_or_else(missing)
     }
 
-    /// Counts the ready and total replicas of each object.
     fn replica_counts(self) -> Result<ReplicaCounts, Error> {
-        let mut running = ReplicaCounts::new();
+        let now = now();
+        let mut counts = ReplicaCounts::new();
+
         for view in self.control.replicas().replica_views(None, None)?.1 {
+            let works = match view.status.serving_state(now) {
+                Serving::Finished | Serving::Stopped => continue,
+                Serving::Yes => true,
+                Serving::Starting
+                | Serving::Retrying { .. }
+                | Serving::Impaired { .. }
+                | Serving::Failed { .. }
+                | Serving::Unknown => false,
+            };
+
             let ReplicaKey { group, name, .. } = view.status.key;
-            let (ready, replicas) = running.entry((group, name)).or_default();
-            *ready += u32::from(view.status.ready);
+            let (ready, replicas) = counts.entry((group, name)).or_default();
+            *ready += u32::from(works);
             *replicas += 1;
         }
-        Ok(running)
+        Ok(counts)
     }
 
     fn gitops_view(

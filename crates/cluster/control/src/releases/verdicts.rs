@@ -1,4 +1,4 @@
-//! Answers a wait with the verdicts that the leader has stored.
+//! Answers a wait with the verdicts that the leader has stored, and with whether the replicas work now.
 
 pub(crate) mod removals;
 
@@ -8,13 +8,11 @@ use std::{
 };
 
 use smr_keyspace::{RELEASES, VERDICTS, service_object};
-use smr_model::{
-    ObjectKey, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState, ReplicaStatus, Spec,
-};
+use smr_model::{ObjectKey, ReleaseState, ReleaseStatus, ReplicaKey, Serving, Spec};
 use smr_planning::DecryptedObject;
 use smr_wire::{ReleaseOutcome, ServiceVerdict, VerdictList, VerdictRequest};
 
-use crate::{Error, Reflector, ReleasesHandle};
+use crate::{Error, Reflector, ReleasesHandle, now};
 
 /// How long a request waits for a new verdict. Other changes are noticed by asking again.
 const MAX_DELAY: Duration = Duration::from_millis(250);
@@ -23,8 +21,34 @@ const MAX_DELAY: Duration = Duration::from_millis(250);
 const MAX_TARGETS: usize = 20_000;
 
 impl ReleasesHandle<'_> {
-    /// Returns how far the generations, replicas and releases of a wait have got.
+    /// Returns how far the generations, replicas and releases of a wait have got, and whether they work now.
     pub async fn verdicts(self, request: &VerdictRequest) -> Result<VerdictList, Error> {
+        let mut list = self.stored_verdicts(request).await?;
+        for verdict in &mut list.items {
+            let ObjectKey { group, name, .. } = &verdict.key;
+            let views = if verdict.status.state.is_up() {
+                self.control.replicas().replica_views(Some(group), Some(name))?.1
+            } else {
+                Vec::new()
+            };
+
+            let wanted = views.iter().filter(|view| view.assignment.is_some());
+            verdict.add_present_state(wanted.map(|view| &view.status), now());
+        }
+
+        let mut replicas = BTreeMap::<_, Vec<_>>::new();
+        for replica in request.replicas.iter().collect::<BTreeSet<_>>() {
+            replicas.entry(replica.object()).or_default().push(replica);
+        }
+        for (key, replicas) in replicas {
+            list.items.extend(self.replica_verdicts(&key, &replicas)?);
+        }
+        Ok(list)
+    }
+
+    /// Returns only whether the services and releases have become ready, by the leader's verdicts. This is for
+    /// a caller that undoes a release, which a health check that never passes must not cause.
+    pub async fn stored_verdicts(self, request: &VerdictRequest) -> Result<VerdictList, Error> {
         let count = request.services.len()
             + request.replicas.len()
             + request.releases.len()
@@ -85,15 +109,6 @@ impl ReleasesHandle<'_> {
             }
             list.items.push(verdict);
         }
-
-        let mut replicas = BTreeMap::<_, Vec<_>>::new();
-        let mut seen = BTreeSet::new();
-        for replica in request.replicas.iter().filter(|replica| seen.insert(*replica)) {
-            replicas.entry(replica.object()).or_default().push(replica);
-        }
-        for (key, replicas) in replicas {
-            list.items.extend(self.replica_verdicts(&key, &replicas)?);
-        }
         Ok(list)
     }
 
@@ -146,21 +161,9 @@ impl ReleasesHandle<'_> {
         Ok(ServiceVerdict { rollout, ..verdict_of(&object, status) })
     }
 
-    /// The leader needs a moment to judge a change, so "ready" counts only while the replicas are.
+    /// Returns the leader's verdict on the current generation of a service.
     pub(crate) fn current_verdict(self, object: &DecryptedObject) -> Result<ReleaseStatus, Error> {
-        let status = self.control.planner().generation_status(object)?.unwrap_or_default().status;
-        if !status.state.is_up() {
-            return Ok(status);
-        }
-
-        let key = object.key();
-        let (_, replicas) =
-            self.control.replicas().replica_views(Some(&key.group), Some(&key.name))?;
-        let mut wanted = replicas.iter().filter(|replica| replica.assignment.is_some());
-        let is_up =
-            wanted.all(|it| it.status.is_up() || it.status.state == ReplicaState::ReadinessReady);
-
-        Ok(if is_up { status } else { ReleaseStatus::default() })
+        Ok(self.control.planner().generation_status(object)?.unwrap_or_default().status)
     }
 
     /// Returns whether another release replaced that of `generation` before it was ready. A scale
@@ -191,33 +194,35 @@ impl ReleasesHandle<'_> {
         let statuses: BTreeMap<_, _> =
             views.iter().map(|view| (&view.status.key, &view.status)).collect();
 
-        let verdict = |replica: &&ReplicaKey| match statuses.get(replica) {
-            Some(status) => ServiceVerdict {
-                restarts: status.restarts,
-                ..verdict_of(&object, judge_replica(status))
-            },
-            None => verdict_of(&object, ReleaseStatus::default()),
+        let now = now();
+        let verdict = |replica: &&ReplicaKey| {
+            let status = statuses.get(replica).copied();
+            let serving = status.map_or(Serving::Starting, |status| status.serving_state(now));
+
+            let mut verdict = verdict_of(&object, stage_of(serving));
+            verdict.restarts = status.map_or(0, |status| status.restarts);
+            verdict.add_present_state(status, now);
+            verdict
         };
         Ok(replicas.iter().map(verdict).collect())
     }
 }
 
-fn judge_replica(status: &ReplicaStatus) -> ReleaseStatus {
-    if status.has_failed() {
-        let message = status.reason.as_ref().map(|reason| reason.message.clone());
-        ReleaseStatus::new(ReleaseState::Failed, message.unwrap_or_default())
-    } else if !status.is_up() {
-        ReleaseState::Progressing.into()
-    } else if status.state.is_inactive() {
-        ReleaseState::Ready.into()
-    } else {
-        ReleaseState::Monitoring.into()
+/// The leader stores no verdict on a single replica, and its client monitors it for as long as it runs.
+fn stage_of(serving: Serving) -> ReleaseStatus {
+    match serving {
+        Serving::Starting | Serving::Retrying { .. } | Serving::Unknown => {
+            ReleaseState::Progressing.into()
+        }
+        Serving::Yes | Serving::Impaired { .. } => ReleaseState::Monitoring.into(),
+        Serving::Finished | Serving::Stopped => ReleaseState::Ready.into(),
+        Serving::Failed { reason } => ReleaseStatus::new(ReleaseState::Failed, reason.message),
     }
 }
 
 fn removed(key: &ObjectKey) -> ServiceVerdict {
-    let status = ReleaseState::Removed.into();
-    ServiceVerdict { key: key.clone(), status, rollout: None, monitor_millis: None, restarts: 0 }
+    let verdict = ServiceVerdict::new(key.clone(), ReleaseState::Removed.into());
+    ServiceVerdict { broken: Some(Vec::new()), ..verdict }
 }
 
 fn verdict_of(object: &DecryptedObject, status: ReleaseStatus) -> ServiceVerdict {
@@ -229,5 +234,5 @@ fn verdict_of(object: &DecryptedObject, status: ReleaseStatus) -> ServiceVerdict
     };
     let monitor_millis = monitor.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
 
-    ServiceVerdict { key: object.key(), status, rollout: None, monitor_millis, restarts: 0 }
+    ServiceVerdict { monitor_millis, ..ServiceVerdict::new(object.key(), status) }
 }

@@ -31,7 +31,7 @@ impl ReplicasHandle<'_> {
         let (revision, views) =
             self.replica_views(query.group.as_deref(), query.name.as_deref())?;
         let mut items: Vec<ReplicaStatus> = views.into_iter().map(|view| view.status).collect();
-        self.control.data().explain_data(&mut items);
+        self.complete(&mut items);
         let objects: BTreeSet<_> =
             items.iter().map(|it| (it.key.group.clone(), it.key.name.clone())).collect();
         let addresses = self.control.network().service_addresses()?.into_iter();
@@ -42,6 +42,16 @@ impl ReplicasHandle<'_> {
             })
             .collect();
         Ok(ReplicaList { revision, stale: self.control.is_stale(), items, service_addresses })
+    }
+
+    /// Adds what no node stores: the problems of each replica's data, and whether it works now.
+    fn complete(self, statuses: &mut [ReplicaStatus]) {
+        self.control.data().explain_data(statuses);
+
+        let now = now();
+        for status in statuses {
+            status.serving_state = Some(status.serving_state(now));
+        }
     }
 
     /// Finds a replica's status, including its node, by generated name. Reads the local copy.
@@ -63,7 +73,7 @@ impl ReplicasHandle<'_> {
     pub async fn replica(self, group: &str, generated: &str) -> Result<ReplicaDetail, Error> {
         self.control.barrier().await?;
         let mut status = self.find_replica(group, generated).await?;
-        self.control.data().explain_data(std::slice::from_mut(&mut status));
+        self.complete(std::slice::from_mut(&mut status));
         let definition = match self.control.objects().get(&status.key.object(), false).await {
             Ok(object) => object.definition,
             // The object is deleted and the replica is about to be.

@@ -6,15 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_model::{ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState};
+use smr_model::{
+    Reason, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState, Serving,
+};
 use smr_reconcile::recovery_period;
 
 use super::{
     ClusterView, Condition, Evaluation, Urgency, argument, nodes::is_down, releases::rollout_name,
 };
-
-/// A program that starts before its database often crashes a few times. This many are no such start.
-const CRASHES_TO_ALERT: u32 = 4;
 
 /// What makes the failures of a service's replicas alike.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -81,6 +80,7 @@ impl ClusterView {
                 self.awaited_replica(
                     status,
                     dependencies.get_or_insert_with(|| Dependencies::new(&self.replicas)),
+                    now,
                 )
             });
             if let Some(awaited) = awaited.flatten() {
@@ -127,6 +127,7 @@ impl ClusterView {
         &self,
         replica: &'a ReplicaStatus,
         dependencies: &Dependencies<'a>,
+        now: Timestamp,
     ) -> Option<&'a ReplicaStatus> {
         let is_step = |it: &ReplicaStatus| {
             self.releases
@@ -141,8 +142,7 @@ impl ClusterView {
                 if waits_for_dependency(dependency) {
                     let is_new = visited.insert((&dependency.key.group, &dependency.key.name));
                     waiting.extend(is_new.then_some(dependency));
-                } else if !dependency.is_up()
-                    || dependency.is_unhealthy()
+                } else if !dependency.serving_state(now).is_as_wanted()
                     || (dependency.state == ReplicaState::Running && is_step(dependency))
                 {
                     return Some(dependency);
@@ -227,16 +227,24 @@ fn recovery_time(status: &ReplicaStatus, now: Timestamp) -> Option<Timestamp> {
     started.checked_add(period).ok().filter(|time| *time > now)
 }
 
+/// Puts into words why a replica does not work, unless it is merely on its way.
 fn condition(status: &ReplicaStatus, now: Timestamp) -> Option<Condition> {
-    let mut condition = state_condition(status)
-        .or_else(|| container_condition(status, now))
-        .or_else(|| crash_condition(status, now))?;
-    condition.add_replica(&status.key);
+    let of_start = || {
+        state_condition(status)
+            .or_else(|| refusal_condition(status))
+            .or_else(|| crash_condition(status, now))
+    };
 
-    // What has failed a release is no slow start.
-    if status.has_failed() {
-        condition.urgency = Urgency::Failed;
-    }
+    let mut condition = match status.serving_state(now) {
+        Serving::Yes | Serving::Finished | Serving::Stopped => return None,
+        Serving::Starting | Serving::Retrying { .. } | Serving::Unknown => of_start()?,
+        // What has failed a release is no slow start.
+        Serving::Failed { .. } => Condition { urgency: Urgency::Failed, ..of_start()? },
+        Serving::Impaired { reason } => {
+            state_condition(status).unwrap_or_else(|| impaired_condition(status, &reason, now))
+        }
+    };
+    condition.add_replica(&status.key);
     Some(condition.on(&status.node))
 }
 
@@ -272,37 +280,38 @@ fn state_condition(status: &ReplicaStatus) -> Option<Condition> {
     Some(Condition::new(status.state.as_str(), reason, help, status.since).waiting_if(is_waiting))
 }
 
-/// Returns the condition of a replica that counts as running, but does not serve.
-fn container_condition(status: &ReplicaStatus, now: Timestamp) -> Option<Condition> {
+fn impaired_condition(status: &ReplicaStatus, reason: &Reason, now: Timestamp) -> Condition {
     let on_node =
         |command: &str| format!("{command} {:.12}  # on {}", status.container_id, status.node);
+    let logs = command("logs", &status.key);
+    let named = |state: &str, help: String| Condition::new(state, &reason.message, help, now);
 
-    // A backup pauses containers too, but gives no reason, and has its own time limit.
-    if status.reason.as_ref().is_some_and(|reason| reason.code == ReasonCode::Paused) {
-        let reason = "its container does not respond while it is paused";
-        return Some(
-            Condition::new("paused", reason, on_node("docker unpause"), now).warning_if(true),
-        );
+    match reason.code {
+        ReasonCode::Paused => {
+            let reason = "its container does not respond while it is paused";
+            Condition::new("paused", reason, on_node("docker unpause"), now).warning_if(true)
+        }
+        ReasonCode::PortClosed => named("not listening", logs),
+        ReasonCode::Unhealthy => {
+            named("unhealthy", on_node("docker inspect --format '{{json .State.Health}}'"))
+        }
+        ReasonCode::Misplaced => {
+            named("misplaced", format!("smrctl explain {}", status.key)).warning_if(true)
+        }
+        ReasonCode::Completed => Condition { since: status.since, ..named("ended", logs) },
+        ReasonCode::CrashLoop => {
+            let condition = crash_condition(status, now).unwrap_or_else(|| named("crashing", logs));
+            Condition { urgency: Urgency::Failed, ..condition }
+        }
+        _ => named("impaired", logs),
     }
+}
 
-    if let Some(reason) = status.reason.as_ref().filter(|_| status.is_not_listening()) {
-        let since = if status.has_closed_port() { now } else { status.since };
-        let condition =
-            Condition::new("not listening", &reason.message, command("logs", &status.key), since);
-        // One that has never listened may be a slow starter.
-        return Some(condition.waiting_if(!status.has_closed_port()));
-    }
-
-    status.is_unhealthy().then(|| {
-        let reason = status.reason.as_ref().filter(|reason| reason.code == ReasonCode::Unhealthy);
-        let reason = reason.map_or("its health check fails", |reason| &reason.message);
-        Condition::new(
-            "unhealthy",
-            reason,
-            on_node("docker inspect --format '{{json .State.Health}}'"),
-            now,
-        )
-    })
+/// Returns the condition of a replica that has never accepted connections for a route. It may be a slow starter.
+fn refusal_condition(status: &ReplicaStatus) -> Option<Condition> {
+    let reason = status.reason.as_ref().filter(|_| status.is_not_listening())?;
+    let help = command("logs", &status.key);
+    Some(Condition::new("not listening", &reason.message, help, status.since).waiting_if(true))
 }
 
 fn crash_condition(status: &ReplicaStatus, now: Timestamp) -> Option<Condition> {
@@ -314,7 +323,6 @@ fn crash_condition(status: &ReplicaStatus, now: Timestamp) -> Option<Condition> 
         message => message,
     };
     let help = command("logs", &status.key) + " --since 1h";
-    let urgency =
-        if status.quick_deaths < CRASHES_TO_ALERT { Urgency::MayPass } else { Urgency::Failed };
-    Some(Condition { urgency, ..Condition::new("crashing", reason, help, first.ended_at) })
+    let condition = Condition::new("crashing", reason, help, first.ended_at);
+    Some(Condition { urgency: Urgency::MayPass, ..condition })
 }

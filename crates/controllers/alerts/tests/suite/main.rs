@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod company_ca;
+mod one_answer;
 mod receivers;
 mod servers;
 mod telling;

@@ -285,7 +285,7 @@ impl Runner {
 
         loop {
             self.place_volumes().await;
-            let Ok(verdicts) = self.control.releases().verdicts(&request).await else {
+            let Ok(verdicts) = self.control.releases().stored_verdicts(&request).await else {
                 // Without a quorum, the replicas could not be removed either.
                 sleep(POLL_INTERVAL).await;
                 continue;

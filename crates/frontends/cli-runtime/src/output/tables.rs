@@ -93,7 +93,9 @@ pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
             || r.is_crash_looping()
             || r.is_unhealthy()
             || r.is_not_listening()
-            || r.reason.as_ref().is_some_and(smr_model::Reason::is_about_data)
+            || r.reason
+                .as_ref()
+                .is_some_and(|it| it.is_about_data() || it.code == ReasonCode::Misplaced)
             || matches!(r.state, ReplicaState::Pending | ReplicaState::Dead)
     });
     let with_reason = waiting.filter_map(|r| {

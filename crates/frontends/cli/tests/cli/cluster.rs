@@ -204,6 +204,34 @@ fn a_waiting_apply_reports_what_stopped_its_rollout() {
     assert!(ran.stderr.contains(reported), "{ran:?}");
 }
 
+/// Returns the verdicts of a node of 0.6, which do not say whether the replicas work now.
+fn web_is_ready() -> serde_json::Value {
+    let key = json!({ "prefix": "simplecontainer.io/v1", "kind": "containers", "group": "shop", "name": "web" });
+    json!({ "revision": 9, "items": [{ "key": key, "status": { "state": "ready" } }] })
+}
+
+fn web_with_health(health: &str) -> serde_json::Value {
+    json!({ "revision": 9, "items": [{
+        "key": { "group": "shop", "name": "web", "index": 1 }, "node": "n1", "nodeId": 1, "state": "running",
+        "since": "2026-01-01T00:00:00Z", "ready": true, "generation": 2, "container": { "health": health },
+    }] })
+}
+
+#[test]
+fn a_wait_fails_for_an_unhealthy_replica_although_an_older_node_calls_it_ready() {
+    let place = Sandbox::new();
+    let _fake = Fake::start(&place, |request| match request.line.as_str() {
+        "GET /api/v1/rollouts/shop/web" => ok(&rollout("completed", true)),
+        "POST /api/v1/verdicts" => ok(&web_is_ready()),
+        "GET /api/v1/replicas" => ok(&web_with_health("unhealthy")),
+        _ => error(409, "conflict", &request.line),
+    });
+
+    let ran = place.run(&["smrctl", "rollout", "status", "containers/shop/web", "--wait"]);
+    assert_eq!(ran.code, 1, "{ran:?}");
+    assert!(ran.stderr.contains("shop-web-1: its health check fails"), "{ran:?}");
+}
+
 #[test]
 fn rollouts_are_shown_and_waited_for() {
     let place = Sandbox::new();
@@ -213,6 +241,8 @@ fn rollouts_are_shown_and_waited_for() {
             0 => rollout("updating", false),
             _ => rollout("completed", true),
         }),
+        "POST /api/v1/verdicts" => ok(&web_is_ready()),
+        "GET /api/v1/replicas" => ok(&web_with_health("healthy")),
         "POST /api/v1/rollouts/shop/web/undo?to=1" => {
             ok(&json!({ "revision": 10, "generation": 3 }))
         }

@@ -1,12 +1,11 @@
 //! `apply --wait`: waits for everything that an apply has stored.
 
-use std::{collections::BTreeSet, time::Instant};
+use std::time::Instant;
 
-use jiff::Timestamp;
 use smr_cli_runtime::{args::WaitArgs, error::Error, settings::Settings};
 use smr_client::Client;
-use smr_model::{Kind, ObjectKey, ReplicaStatus};
-use smr_wire::{ApiError, ApplyAction, ApplyResponse, Code, ReplicaQuery};
+use smr_model::{Kind, ObjectKey};
+use smr_wire::{ApiError, ApplyAction, ApplyResponse, Code};
 
 use super::{print_replica_warnings, published_addresses};
 use crate::{gitops, image, inventory, routes, source::Body, wait_state::ReadinessWait, waiting};
@@ -75,12 +74,7 @@ async fn until_served(
         gitops::wait_until_deployed(settings, client, key, monitor, remaining()).await?;
     }
 
-    let unchanged = all().filter(|it| it.action == ApplyAction::Unchanged).map(|it| &it.key);
-    let ((), addresses) = tokio::try_join!(
-        refuse_broken(client, unchanged.collect()),
-        published_addresses(client, &applied, body.is_project),
-    )?;
-
+    let addresses = published_addresses(client, &applied, body.is_project).await?;
     print_replica_warnings(settings, client, written().collect()).await?;
     for line in addresses {
         settings.printer.note(line);
@@ -92,32 +86,4 @@ async fn until_served(
         image::wait_for_keepers(settings, client, &is_applied, remaining()),
     );
     routes
-}
-
-/// Fails if one of these services keeps crashing or has stopped listening. Its release was ready once, and
-/// stays so for the cluster, but a user who waits for it wants to know whether it works now.
-async fn refuse_broken(client: &Client, services: BTreeSet<&ObjectKey>) -> Result<(), Error> {
-    /// Fewer may have been those of a start before its database.
-    const CRASHES: usize = 3;
-
-    if services.iter().all(|key| key.kind != Kind::Containers) {
-        return Ok(());
-    }
-    let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
-
-    let now = Timestamp::now();
-    let describe = |replica: &ReplicaStatus| {
-        let crashes = replica.recent_crashes(now).map(|(crashes, _)| crashes).unwrap_or_default();
-        match (crashes.last().filter(|_| crashes.len() >= CRASHES), &replica.reason) {
-            (Some(last), _) => Some(format!("{}: crashing: {}", replica.key, last.message)),
-            (_, Some(reason)) if replica.has_closed_port() => {
-                Some(format!("{}: {}", replica.key, reason.message))
-            }
-            _ => None,
-        }
-    };
-
-    let own = replicas.iter().filter(|replica| services.contains(&replica.key.object()));
-    let failed: Vec<String> = own.filter_map(describe).collect();
-    if failed.is_empty() { Ok(()) } else { Err(Error::ReplicasFailed { failed }) }
 }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use serde::Serialize;
 use smr_model::{
-    Availability, Event, Health, Kind, ObjectKey, ReplicaState, ReplicaStatus, docker_names::GROUP,
+    Availability, Event, Health, Kind, ObjectKey, ReplicaState, ReplicaStatus, Serving,
+    docker_names::GROUP,
 };
 use smr_wire::{Alert, NodeView, Object, PastUsage, RouteView, VolumeView};
 
@@ -359,17 +360,14 @@ impl View<'_> {
         }
         for replica in &self.facts.replicas {
             let Some(item) = items.get_mut(&name_of(&replica.key.object())) else { continue };
-            if replica.state.is_inactive() && replica.state != ReplicaState::Failed {
-                item.idle = replica.state.as_str();
-            } else {
-                item.wanted += 1;
-                item.ready += usize::from(
-                    replica.ready
-                        && !replica.node_down
-                        && replica.engine_state != Some(smr_model::EngineState::Paused)
-                        && !replica.is_unhealthy()
-                        && !replica.is_not_listening(),
-                );
+            match replica.reported_serving_state(self.facts.now) {
+                Serving::Finished | Serving::Stopped => item.idle = replica.state.as_str(),
+                Serving::Yes => (item.ready, item.wanted) = (item.ready + 1, item.wanted + 1),
+                Serving::Starting
+                | Serving::Retrying { .. }
+                | Serving::Impaired { .. }
+                | Serving::Failed { .. }
+                | Serving::Unknown => item.wanted += 1,
             }
         }
         for route in self.facts.routes.iter().filter(|it| it.redirect.is_empty()) {

@@ -17,7 +17,7 @@ use tokio::time::{timeout, timeout_at};
 use super::{
     Screen, Watch, WatchUpdate,
     step_output::StepOutput,
-    verdicts::{Ending, Verdicts, stop_error},
+    verdicts::{Ending, Verdicts, broken_error, stop_error},
 };
 use crate::wait_state::{ReadinessWait, line};
 
@@ -65,7 +65,7 @@ pub(crate) async fn ready(
     display.finish().await;
 
     let outcome = match ending {
-        Ok(Ok(ending)) => conclude(client, &mut wait, ending).await.map(Some),
+        Ok(Ok(ending)) => conclude(printer, client, &mut wait, ending).await.map(Some),
         Ok(Err(error)) => Err(error),
         Err(_) => Ok(None),
     };
@@ -134,6 +134,7 @@ async fn follow(
 
 /// Turns the ending into the result of the wait.
 async fn conclude(
+    printer: Printer,
     client: &Client,
     wait: &mut ReadinessWait,
     ending: Ending,
@@ -142,6 +143,13 @@ async fn conclude(
         Ending::Ready => Ok(WaitOutcome::Ready),
         Ending::Monitored => Ok(WaitOutcome::Monitored),
         Ending::Canary(key) => Ok(WaitOutcome::Canary(key)),
+        Ending::Broken(replicas) => {
+            let is_changed = |key: ObjectKey| wait.wanted.get(&key).is_some_and(|it| it.is_changed);
+            if !replicas.iter().any(|replica| is_changed(replica.key.object())) {
+                printer.note("note: the release itself is ready, but a service that it has not changed does not work");
+            }
+            Err(broken_error(&replicas))
+        }
         Ending::Stopped(verdict) => {
             // A verdict can be ahead of the watch.
             let statuses = client.replicas(&ReplicaQuery::default()).await;
@@ -207,14 +215,6 @@ fn print_outcome(printer: Printer, wait: &ReadinessWait, outcome: WaitOutcome, s
     for key in wait.stopped() {
         printer
             .note(format_args!("warning: `{key}` stays stopped; `smrctl start {key}` starts it"));
-    }
-    for replica in wait.current().filter(|it| it.state == ReplicaState::Completed) {
-        if !replica.ports.is_empty() || !replica.route_ports.is_empty() {
-            let service = replica.key.object().short();
-            printer.note(format_args!(
-                "warning: `{service}` has ended with exit code 0, and serves nobody; `smrctl restart {service}` starts it again"
-            ));
-        }
     }
 
     let elapsed = age(started, Timestamp::now());

@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
 use smr_cli_runtime::error::Error;
 use smr_client::Client;
-use smr_model::{ObjectKey, ReleaseState, RolloutState};
-use smr_wire::{ApiError, Code, ServiceVerdict, VerdictList, VerdictRequest};
+use smr_model::{ObjectKey, ReleaseState, ReplicaState, RolloutState};
+use smr_wire::{
+    ApiError, AwaitedService, BrokenReplica, Code, ReplicaQuery, ServiceVerdict, VerdictList,
+    VerdictRequest,
+};
 use tokio::time::Instant;
 
 use super::RECONNECT_DELAY;
@@ -22,6 +26,8 @@ pub(super) enum Ending {
     Monitored,
     Canary(ObjectKey),
     Stopped(ServiceVerdict),
+    /// All replicas have become ready, but these do not work now.
+    Broken(Vec<BrokenReplica>),
 }
 
 /// The verdicts of one wait.
@@ -51,7 +57,7 @@ impl<'a> Verdicts<'a> {
             tokio::time::sleep(MIN_INTERVAL).await;
         }
 
-        match self.client.verdicts(&self.request).await {
+        match self.ask().await {
             Ok(list) => self.latest = list,
             // The watch of the replicas reports a connection that stays lost.
             Err(error) if error.is_transient() => {
@@ -63,6 +69,32 @@ impl<'a> Verdicts<'a> {
 
         self.request.after = Some(self.latest.revision);
         Ok(self.ending(Instant::now()))
+    }
+
+    /// A node of 0.6 does not say whether the replicas work now. Its client then adds that with the function
+    /// of a newer node, once nothing else is left to wait for.
+    async fn ask(&self) -> Result<VerdictList, smr_client::Error> {
+        let mut list = self.client.verdicts(&self.request).await?;
+        let is_done = |item: &ServiceVerdict| {
+            item.status.state.is_up() || item.status.state == ReleaseState::Removed
+        };
+        if list.items.iter().all(|item| item.broken.is_some()) || !list.items.iter().all(is_done) {
+            return Ok(list);
+        }
+
+        let only = &self.request.replicas;
+        let mut replicas = self.client.replicas(&ReplicaQuery::default()).await?.items;
+        replicas.retain(|it| {
+            it.state != ReplicaState::Delete && (only.is_empty() || only.contains(&it.key))
+        });
+
+        for item in &mut list.items {
+            let key = item.key.clone();
+            let own =
+                replicas.iter().filter(|it| it.key.group == key.group && it.key.name == key.name);
+            item.add_present_state(own, Timestamp::now());
+        }
+        Ok(list)
     }
 
     fn ending(&mut self, now: Instant) -> Option<Ending> {
@@ -93,6 +125,12 @@ impl<'a> Verdicts<'a> {
             is_monitored |= item.status.state == ReleaseState::Monitoring && !is_replica;
         }
 
+        // Only now, because the release may be what repairs them.
+        let broken: Vec<_> =
+            items.iter().filter_map(|item| item.broken.clone()).flatten().collect();
+        if !broken.is_empty() {
+            return Some(Ending::Broken(broken));
+        }
         if is_monitored && self.monitor.is_none() {
             return Some(Ending::Monitored);
         }
@@ -123,6 +161,38 @@ impl<'a> Verdicts<'a> {
         });
         held.map(|item| format!("{}: {}", item.key, item.status.message)).collect()
     }
+}
+
+/// Waits, without showing progress, until the current generation of a service works.
+pub(crate) async fn until_working(
+    client: &Client,
+    key: ObjectKey,
+    limit: Duration,
+) -> Result<(), Error> {
+    let missing = vec![format!("{key}: a replica does not work yet")];
+    let services = vec![AwaitedService { key, generation: 0, is_required: false }];
+    let request = VerdictRequest { services, ..VerdictRequest::default() };
+    let mut verdicts = Verdicts::new(client, request, Some(Duration::ZERO));
+
+    let outcome = async {
+        loop {
+            match verdicts.next().await? {
+                None => {}
+                Some(Ending::Ready | Ending::Monitored | Ending::Canary(_)) => return Ok(()),
+                Some(Ending::Stopped(verdict)) => return Err(stop_error(verdict)),
+                Some(Ending::Broken(replicas)) => return Err(broken_error(&replicas)),
+            }
+        }
+    };
+    let timed_out =
+        |_| Error::WaitTimeout { what: "ready".to_owned(), seconds: limit.as_secs(), missing };
+    tokio::time::timeout(limit, outcome).await.map_err(timed_out)?
+}
+
+/// Returns the error for replicas that have become ready, and do not work now.
+pub(super) fn broken_error(replicas: &[BrokenReplica]) -> Error {
+    let lines = replicas.iter().map(|it| format!("{}: {}", it.key, it.reason.message));
+    Error::ReplicasFailed { failed: lines.collect() }
 }
 
 fn has_stopped(state: ReleaseState) -> bool {
@@ -176,8 +246,7 @@ mod tests {
         let report = |state, rollout| {
             let key = ObjectKey::new(Kind::Containers, "shop", "web");
             let status = ReleaseStatus::new(state, "why");
-            stop_error(ServiceVerdict { key, status, rollout, monitor_millis: None, restarts: 0 })
-                .report()
+            stop_error(ServiceVerdict { rollout, ..ServiceVerdict::new(key, status) }).report()
         };
 
         let paused = report(ReleaseState::Failed, Some(RolloutState::Paused));

@@ -87,7 +87,7 @@ function portRow(port) {
     cells: [
       [h("span", { class: "address name" }, listensAt(port)), h("span", { class: "dim" }, " to ", h("span", { class: "address" }, port.container))],
       objectLink("containers", work.group, work.name),
-      readiness(work.replicas.filter((status) => status.ready).length, work.wanted),
+      readiness(work.ready, work.wanted),
       publishedOn(port),
       null,
     ],

@@ -1,7 +1,6 @@
 //! Evaluates the health of a replica that a rollout has updated.
 
 use jiff::Timestamp;
-use smr_model::ReplicaState;
 
 use super::{RolloutInput, RolloutReplica, after};
 
@@ -67,7 +66,10 @@ pub(super) fn judge(
     }
     // Waiting for an image costs nothing only while the previous container serves.
     let is_stranded = replica.cannot_start && replica.is_displaced(changed);
-    if (is_failure(status.state) || is_stranded) && status.since >= start && status.since <= end {
+    if (status.state.is_failed_attempt() || is_stranded)
+        && status.since >= start
+        && status.since <= end
+    {
         let reason = status.reason.as_ref().map(|input| format!(": {input}")).unwrap_or_default();
         return Verdict::Failed(format!("is in state `{}`{reason}", status.state));
     }
@@ -79,17 +81,4 @@ pub(super) fn judge(
     } else {
         Verdict::Waiting(None)
     }
-}
-
-/// Returns whether this state after an update indicates a bad definition. Problems with the engine
-/// or with other replicas count only after the readiness deadline.
-fn is_failure(state: ReplicaState) -> bool {
-    matches!(
-        state,
-        ReplicaState::Dead
-            | ReplicaState::Backoff
-            | ReplicaState::ReadinessFailed
-            | ReplicaState::InitFailed
-            | ReplicaState::Failed
-    )
 }

@@ -214,6 +214,10 @@ fn record_failure(
             replica.memory.unhealthy = replica.main.as_ref().map(|main| (main.id.clone(), reason));
             replica.memory.check_at = Some(now + UNHEALTHY_RETRY_DELAY);
         }
+        // The early check of a container that already serves only informs.
+        (ActionErrorKind::CheckFailed, ActionKind::Readiness) if replica.status.ready => {
+            replica.memory.check_at = Some(now + UNHEALTHY_RETRY_DELAY);
+        }
         (ActionErrorKind::CheckFailed, _) => {
             replica.memory.kill = Some((ReplicaState::ReadinessFailed, reason));
         }

@@ -144,3 +144,20 @@ fn a_container_that_stays_unready_is_offered_to_its_peers() {
     story.run();
     assert!(story.replica.status.ready && !story.replica.status.awaits_peers);
 }
+
+#[test]
+fn a_first_container_serves_at_once_and_works_only_after_the_check_of_its_image() {
+    let mut story = Story::new(rendered("a"));
+    story.run();
+    story.replica.main.as_mut().unwrap().details.health = "starting";
+
+    let check = story.plan().action.unwrap();
+    assert_eq!(check.kind(), ActionKind::Readiness);
+    assert!(story.replica.status.ready);
+    assert_eq!(story.replica.status.serving_state(story.now), smr_model::Serving::Starting);
+
+    story.record_outcome(&check, Outcome::Done);
+    story.run();
+    assert_eq!(story.replica.status.serving_state(story.now), smr_model::Serving::Yes);
+    assert_eq!(story.made, 1);
+}

@@ -500,7 +500,7 @@ fn a_successor_passes_the_check_of_its_image_unless_its_predecessor_fails_it() {
         }
         story.replica.main.as_mut().unwrap().details.health = "starting";
 
-        let action = story.plan().action;
-        assert_eq!(matches!(action, Some(Action::Readiness { .. })), is_awaited);
+        story.plan();
+        assert_eq!(story.replica.status.ready, !is_awaited);
     }
 }
