@@ -48,6 +48,7 @@ mod run_state;
 mod schedule;
 mod schema;
 mod service_addresses;
+mod service_key;
 mod serving;
 mod shape;
 mod socket_access;
@@ -130,6 +131,7 @@ pub use schedule::{
 };
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};
+pub use service_key::{InvalidServiceKey, ServiceKey};
 pub use serving::Serving;
 /// Quotes a name or path for a suggested command, which users paste into a shell.
 pub use shell_words::quote as shell_word;
