@@ -16,12 +16,12 @@ use smr_placement::Controller;
 use smr_state::MemoryView;
 
 use self::health::{PendingCheck, Transfer};
-use crate::{mirror::ObjectName, time::Ms};
+use crate::{ time::Ms};
 
 /// The purpose of a controller's write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WriteKind {
-    Assign(ObjectName),
+    Assign(ServiceKey),
     Verdict(u64, Health, Option<DownCause>),
     /// A write that is retried periodically anyway.
     Other,

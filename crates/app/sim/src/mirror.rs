@@ -78,7 +78,7 @@ pub(crate) struct Mirror {
     pub(crate) history: BTreeMap<(ObjectKey, u64), Object>,
     pub(crate) assignments: BTreeMap<ReplicaKey, (Assignment, u64)>,
     pub(crate) statuses: BTreeMap<ReplicaKey, BTreeMap<u64, (ReplicaStatus, u64)>>,
-    pub(crate) rollouts: BTreeMap<ObjectName, (Rollout, u64)>,
+    pub(crate) rollouts: BTreeMap<ServiceKey, (Rollout, u64)>,
     pub(crate) locations: BTreeMap<ReplicaKey, (ReplicaVolumes, u64)>,
     pub(crate) health: BTreeMap<u64, (NodeHealth, u64)>,
     pub(crate) settings: BTreeMap<u64, (NodeSettings, u64)>,
@@ -87,8 +87,6 @@ pub(crate) struct Mirror {
     pub(crate) node_statuses: BTreeMap<u64, NodeStatus>,
 }
 
-/// Group and name of a `containers` object.
-pub(crate) type ObjectName = (String, String);
 
 /// The agent's access to objects.
 impl Records for Mirror {

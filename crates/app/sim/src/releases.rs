@@ -7,7 +7,7 @@ mod programs;
 use std::{collections::BTreeMap, task::Poll};
 
 use smr_control::{Actor, is_rollback_unstored};
-use smr_keyspace::{RELEASES, service_object};
+use smr_keyspace::{RELEASES, };
 use smr_model::{Release, ReleaseState};
 use smr_pki::Role;
 use smr_wire::ApplyQuery;
@@ -203,7 +203,7 @@ impl Project {
         let mut rollouts = node.mirror.rollouts.iter();
         if let Some((service, _)) = rollouts.find(|(_, (rollout, _))| is_rollback_unstored(rollout))
         {
-            let key = service_object(service.clone());
+            let key = service.object();
             return Some(Call::new(&self.world, node.id, async move |control| {
                 drop(control.releases().store_automatic_rollback(&key).await)
             }));

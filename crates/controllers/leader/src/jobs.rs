@@ -26,7 +26,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The number of objects whose writes are in flight at a time.
 const BATCH: usize = 64;
 
-type Service = (String, String);
 
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
@@ -44,7 +43,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     ];
     let mut changes = Reflector::new(term.store(), ranges);
     // By object with jobs, when to look at it again.
-    let mut known = BTreeMap::<Service, Timestamp>::new();
+    let mut known = BTreeMap::<ServiceKey, Timestamp>::new();
     let mut down = BTreeSet::new();
 
     loop {
@@ -97,10 +96,10 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
 
 /// Adds the objects whose jobs a change may concern to `due`.
 fn add_concerned(
-    due: &mut BTreeSet<Service>,
+    due: &mut BTreeSet<ServiceKey>,
     change: Change,
     store: &Store,
-    known: &BTreeMap<Service, Timestamp>,
+    known: &BTreeMap<ServiceKey, Timestamp>,
 ) -> Result<(), smr_store::Error> {
     match change {
         Change::One(batch) => {
@@ -123,7 +122,7 @@ fn add_concerned(
 }
 
 /// Returns the object whose jobs a changed row may concern.
-fn concerned(kv: &KeyValue, known: &BTreeMap<Service, Timestamp>) -> Option<Service> {
+fn concerned(kv: &KeyValue, known: &BTreeMap<ServiceKey, Timestamp>) -> Option<ServiceKey> {
     let of_replica = |replica: smr_model::ReplicaKey| (replica.group, replica.name);
     if let Some(object) = OBJECTS.key_of(kv) {
         let service =
@@ -170,7 +169,7 @@ fn has_jobs(object: &KeyValue) -> bool {
 }
 
 /// Brings the jobs of an object up to date. Returns when to look again, or `None` if it has none.
-async fn update(control: &Control, (group, name): &Service) -> Result<Option<Timestamp>, Error> {
+async fn update(control: &Control, (group, name): &ServiceKey) -> Result<Option<Timestamp>, Error> {
     let duties = control.data().data_plan().duties_of_object(group, name)?;
     control.data().perform(duties).await
 }

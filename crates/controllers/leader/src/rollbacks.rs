@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use smr_control::{Change, Reflector};
-use smr_keyspace::{ROLLOUTS, service_object};
+use smr_keyspace::{ROLLOUTS, };
 use smr_model::ObjectKey;
 use smr_placement::release;
 
@@ -53,5 +53,5 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
 /// Returns the object of a rollout, if its rollback is not stored yet.
 fn candidate(change: smr_keyspace::Change<'_>) -> Option<ObjectKey> {
     let (service, rollout) = change.row(&ROLLOUTS)?;
-    release::is_rollback_unstored(&rollout.readable()?).then(|| service_object(service))
+    release::is_rollback_unstored(&rollout.readable()?).then(|| service.object())
 }

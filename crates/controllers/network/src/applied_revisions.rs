@@ -60,9 +60,9 @@ pub struct AppliedRevisions {
     pub(crate) services: Progress,
     pub(crate) ingress: Progress,
     /// The group and name of each object that this node routes through a virtual address.
-    pub(crate) objects_with_virtual_ip: Arc<watch::Sender<BTreeSet<(String, String)>>>,
+    pub(crate) objects_with_virtual_ip: Arc<watch::Sender<BTreeSet<ServiceKey>>>,
     /// The group and name of each object with ingress ports or routes.
-    pub(crate) exposed_objects: Arc<watch::Sender<BTreeSet<(String, String)>>>,
+    pub(crate) exposed_objects: Arc<watch::Sender<BTreeSet<ServiceKey>>>,
     /// The HTTP proxy, once it runs. It may still have requests at replicas of earlier revisions.
     pub(crate) proxy: Arc<OnceLock<smr_proxy::Proxy>>,
     /// The restricted workers that this node answers for.

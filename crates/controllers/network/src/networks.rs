@@ -190,7 +190,7 @@ impl IsolatedNetworks {
 /// Returns the blocks of virtual addresses, each with its network.
 fn blocks(
     config: &NetworkConfig,
-    services: &BTreeMap<(String, String), ServiceAddresses>,
+    services: &BTreeMap<ServiceKey, ServiceAddresses>,
 ) -> BTreeSet<(String, IpNet)> {
     let addresses = services.values().flat_map(ServiceAddresses::routed);
     // The `cluster` network already has a route for the whole range.

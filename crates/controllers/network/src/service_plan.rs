@@ -9,8 +9,6 @@ use std::{
 use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_host_net::{Service, ServiceBridge, ServiceRouting};
 
-/// Group and name.
-pub(crate) type ObjectName = (String, String);
 
 /// The inputs of the service rules other than endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -25,9 +23,9 @@ pub(crate) struct HostInterfaces {
 #[derive(Debug, Default)]
 pub(crate) struct ServicePlanner {
     /// For each object with virtual addresses: the network name and replicas of each address.
-    objects: BTreeMap<ObjectName, BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)>>,
+    objects: BTreeMap<ServiceKey, BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)>>,
     /// The objects whose addresses lead to the replicas of a successor.
-    renamed: BTreeSet<ObjectName>,
+    renamed: BTreeSet<ServiceKey>,
     local: Arc<LocalEndpoints>,
 }
 
@@ -35,7 +33,7 @@ impl ServicePlanner {
     /// Applies the changes since the last call.
     pub(crate) fn update(&mut self, endpoints: &mut Endpoints, local: &Arc<LocalEndpoints>) {
         let changed = endpoints.take_changed();
-        let mut objects: BTreeSet<ObjectName> = if changed.all {
+        let mut objects: BTreeSet<ServiceKey> = if changed.all {
             self.objects.clear();
             let with_addresses = endpoints.objects_with_vips();
             with_addresses.map(|(group, name)| (group.to_owned(), name.to_owned())).collect()
@@ -63,7 +61,7 @@ impl ServicePlanner {
     }
 
     /// Returns the group and name of each object that has virtual addresses.
-    pub(crate) fn objects(&self) -> BTreeSet<ObjectName> {
+    pub(crate) fn objects(&self) -> BTreeSet<ServiceKey> {
         self.objects.keys().cloned().collect()
     }
 
@@ -98,7 +96,7 @@ impl ServicePlanner {
 fn services(
     endpoints: &Endpoints,
     local: &LocalEndpoints,
-    (group, name): &ObjectName,
+    (group, name): &ServiceKey,
 ) -> BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)> {
     let addresses = endpoints.routed_addresses(group, name);
     let server = endpoints.served_by(group, name);

@@ -139,7 +139,7 @@ fn build_parts(
         })?;
     }
 
-    let mut objects: BTreeSet<(String, String)> = changed.objects;
+    let mut objects: BTreeSet<ServiceKey> = changed.objects;
     for key in changed.replicas {
         let part = format!("{}/{}/{}", key.group, key.name, key.index);
         add_part(part, &|zone| {

@@ -12,7 +12,7 @@ use smr_keyspace::{
     STATUSES, SUBNETS, service_of,
 };
 use smr_mesh::{Lease, NetworkConfig};
-use smr_model::{Health, Member, PortMapping, ReplicaKey, ServiceAddresses};
+use smr_model::{ServiceKey, Health, Member, PortMapping, ReplicaKey, ServiceAddresses};
 use smr_state::{Cache, Event, KeyValue, Revision};
 
 use crate::{
@@ -39,7 +39,7 @@ pub struct Endpoint<'a> {
 pub type OwnNames = BTreeMap<ReplicaKey, (BTreeMap<String, String>, Vec<String>)>;
 
 /// By group and name, the links of the objects that have any, each `CONTAINER:ALIAS`.
-pub type Links = BTreeMap<(String, String), BTreeSet<String>>;
+pub type Links = BTreeMap<ServiceKey, BTreeSet<String>>;
 
 /// A cache of the cluster's endpoints, built from keyspace changes.
 #[derive(Debug, Default)]
@@ -54,18 +54,18 @@ pub struct Endpoints {
     /// The node and public overlay address of each lease, by key.
     leased: BTreeMap<String, (u64, IpAddr)>,
     /// The networks of each object's containers, by group and name.
-    objects: BTreeMap<(String, String), BTreeSet<String>>,
+    objects: BTreeMap<ServiceKey, BTreeSet<String>>,
     /// The aliases of the objects that have any.
-    aliases: BTreeMap<(String, String), BTreeSet<String>>,
+    aliases: BTreeMap<ServiceKey, BTreeSet<String>>,
     /// The network aliases of the objects that have any.
-    network_aliases: BTreeMap<(String, String), NetworkAliases>,
+    network_aliases: BTreeMap<ServiceKey, NetworkAliases>,
     links: Links,
     /// The objects with one replica.
-    singles: BTreeSet<(String, String)>,
+    singles: BTreeSet<ServiceKey>,
     /// The virtual addresses of the objects that have any.
-    service_addresses: BTreeMap<(String, String), ServiceAddresses>,
+    service_addresses: BTreeMap<ServiceKey, ServiceAddresses>,
     /// The objects whose containers have their own DNS servers.
-    with_dns: BTreeSet<(String, String)>,
+    with_dns: BTreeSet<ServiceKey>,
     /// The overlay's ranges. An address within them is reachable from all nodes.
     ranges: Vec<IpNet>,
     revision: Revision,
@@ -80,7 +80,7 @@ pub struct EndpointChanges {
     /// Whether nodes or their addresses changed.
     pub members: bool,
     /// The changed objects, by group and name.
-    pub objects: BTreeSet<(String, String)>,
+    pub objects: BTreeSet<ServiceKey>,
     /// The changed replicas.
     pub replicas: BTreeSet<ReplicaKey>,
     /// The keys of statuses that could not be parsed.
@@ -159,7 +159,7 @@ impl Endpoints {
             }
         } else if let Some(object) = change.key(&OBJECTS) {
             if service_of(&object).is_some() {
-                self.set_object((object.group, object.name), Row::new(change.written));
+                self.set_object(ServiceKey::new(object.group, object.name), Row::new(change.written));
             }
         } else if let Some((object, row)) = change.row(&SERVICE_ADDRESSES) {
             // For an unreadable record, the name resolves to the replicas directly.
@@ -184,7 +184,7 @@ impl Endpoints {
         }
     }
 
-    fn set_object(&mut self, key: (String, String), row: Row<Object>) {
+    fn set_object(&mut self, key: ServiceKey, row: Row<Object>) {
         self.changed.objects.insert(key.clone());
         self.objects.remove(&key);
         self.aliases.remove(&key);
@@ -366,7 +366,7 @@ impl Endpoints {
         group: &str,
         name: &str,
     ) -> Vec<(&str, &BTreeSet<String>, Vec<IpAddr>)> {
-        let Some(aliases) = self.network_aliases.get(&(group.to_owned(), name.to_owned())) else {
+        let Some(aliases) = self.network_aliases.get(&ServiceKey::new(group, name)) else {
             return Vec::new();
         };
         let key = |index| ReplicaKey::new(group, name, index);
@@ -399,8 +399,8 @@ impl Endpoints {
     /// Returns the group and name of each object that has this name or alias.
     pub fn objects_named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
         let is_alias = |key| self.aliases.get(key).is_some_and(|aliases| aliases.contains(name));
-        let found = self.objects.keys().filter(move |key| key.1 == name || is_alias(key));
-        found.map(|(group, object)| (group.as_str(), object.as_str()))
+        let found = self.objects.keys().filter(move |key| key.name == name || is_alias(key));
+        found.map(|ServiceKey { group, name: object }| (group.as_str(), object.as_str()))
     }
 
     /// Returns an object's virtual addresses, each with its network name.
@@ -426,13 +426,13 @@ impl Endpoints {
 
     /// Returns the name of the object whose replicas get the traffic of these virtual addresses.
     pub fn served_by<'a>(&'a self, group: &str, name: &'a str) -> &'a str {
-        let record = self.service_addresses.get(&(group.to_owned(), name.to_owned()));
+        let record = self.service_addresses.get(&ServiceKey::new(group, name));
         record.and_then(|record| record.successor.as_deref()).unwrap_or(name)
     }
 
     /// Returns the group and name of each object that has virtual addresses.
     pub fn objects_with_vips(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.service_addresses.keys().map(|(group, name)| (group.as_str(), name.as_str()))
+        self.service_addresses.keys().map(|ServiceKey { group, name }| (group.as_str(), name.as_str()))
     }
 
     /// Returns the local containers that are yet to become ready, with the names of their services.
@@ -445,7 +445,7 @@ impl Endpoints {
                 .statuses
                 .get(&(key.clone(), self.me))
                 .filter(|it| it.state.awaits_readiness())?;
-            self.singles.get(&(key.group.clone(), key.name.clone()))?;
+            self.singles.get(&key.service())?;
             let names = self.aliases(&key.group, &key.name).chain([key.name.as_str()]);
             Some((key.clone(), (status.addresses.clone(), names.map(str::to_owned).collect())))
         };

@@ -10,13 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use smr_keyspace::{
     Change, FLANNEL_PREFIX, FORMER_SERVICE_ADDRESSES, OBJECTS, RELEASES, Row, SERVICE_ADDRESSES,
-    SUBNETS, service_object, service_of,
+    SUBNETS,  service_of,
 };
 use smr_mesh::{
-    Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, Service, ServicePlan,
+    Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, ServicePlan,
     ServiceView, SubnetKey, allocate_addresses,
 };
-use smr_model::{
+use smr_model::{ServiceKey, 
     FormerServiceAddresses, Kind, ObjectKey, Release, ServiceAddresses, spec::OVERLAY,
 };
 use smr_state::{Cache, CmpOp, Compare, Event, KeyValue, Revision, Txn};
@@ -36,13 +36,13 @@ const MAX_RECORDS_PER_TXN: usize = 200;
 /// The leader's cache of objects and their virtual addresses.
 #[derive(Debug, Default)]
 pub struct Services {
-    objects: BTreeMap<Service, ObjectInfo>,
+    objects: BTreeMap<ServiceKey, ObjectInfo>,
     /// Isolated networks.
     isolated: BTreeSet<String>,
-    current: BTreeMap<Service, (ServiceAddresses, Revision)>,
+    current: BTreeMap<ServiceKey, (ServiceAddresses, Revision)>,
     /// The objects whose record in `current` is unreadable, and has the last known addresses.
-    unreadable: BTreeSet<Service>,
-    former: BTreeMap<Service, (FormerServiceAddresses, Revision)>,
+    unreadable: BTreeSet<ServiceKey>,
+    former: BTreeMap<ServiceKey, (FormerServiceAddresses, Revision)>,
     /// By group, the new names of the orphans that have stopped for their successors.
     renamed: BTreeMap<String, BTreeMap<String, String>>,
     revision: Revision,
@@ -194,14 +194,14 @@ impl Services {
 
     /// Returns whether an object or its record is unreadable. Clients may use the addresses in such
     /// a record, so it is left as it is.
-    fn is_unreadable(&self, service: &Service) -> bool {
+    fn is_unreadable(&self, service: &ServiceKey) -> bool {
         self.unreadable.contains(service)
             || self.objects.get(service).is_some_and(|object| !object.is_readable)
     }
 
     /// Returns the objects that should have virtual addresses, each with its networks.
-    fn wanted(&self) -> BTreeMap<Service, BTreeSet<String>> {
-        let needs_vip = |service: &Service, object: &ObjectInfo| match object.endpoint.as_str() {
+    fn wanted(&self) -> BTreeMap<ServiceKey, BTreeSet<String>> {
+        let needs_vip = |service: &ServiceKey, object: &ObjectInfo| match object.endpoint.as_str() {
             "dns" => false,
             "vip" => true,
             _ => self.current.contains_key(service),
@@ -211,7 +211,7 @@ impl Services {
     }
 
     /// Returns the networks in which an object is to get an address.
-    fn networks(&self, service: &Service, object: &ObjectInfo) -> BTreeSet<String> {
+    fn networks(&self, service: &ServiceKey, object: &ObjectInfo) -> BTreeSet<String> {
         if self.is_unreadable(service) {
             return BTreeSet::new();
         }
@@ -225,19 +225,19 @@ impl Services {
     /// Returns, for each of these objects, the removed ones of its group that shared a name or an alias with it.
     fn predecessors<'a>(
         &'a self,
-        services: &'a BTreeMap<Service, BTreeSet<String>>,
-    ) -> BTreeMap<&'a Service, Vec<&'a Service>> {
+        services: &'a BTreeMap<ServiceKey, BTreeSet<String>>,
+    ) -> BTreeMap<&'a ServiceKey, Vec<&'a ServiceKey>> {
         let mut owners = BTreeMap::new();
         for service in services.keys() {
-            let names = self.objects[service].aliases.iter().chain([&service.1]);
-            owners.extend(names.map(|name| ((&service.0, name), service)));
+            let names = self.objects[service].aliases.iter().chain([&service.name]);
+            owners.extend(names.map(|name| ((&service.group, name), service)));
         }
         let mut found = BTreeMap::<_, Vec<_>>::new();
         for (removed, (former, _)) in
             self.former.iter().filter(|it| !self.objects.contains_key(it.0))
         {
-            let mut names = [&removed.1].into_iter().chain(&former.aliases);
-            if let Some(successor) = names.find_map(|name| owners.get(&(&removed.0, name))) {
+            let mut names = [&removed.name].into_iter().chain(&former.aliases);
+            if let Some(successor) = names.find_map(|name| owners.get(&(&removed.group, name))) {
                 found.entry(*successor).or_default().push(removed);
             }
         }
@@ -245,7 +245,7 @@ impl Services {
     }
 
     /// Returns the aliases under which clients may know an object's address: its own, and some that it has given up.
-    fn cached_names(&self, service: &Service) -> BTreeSet<String> {
+    fn cached_names(&self, service: &ServiceKey) -> BTreeSet<String> {
         const MAX_FORMER_ALIASES: usize = 16;
         let own = &self.objects[service].aliases;
         let former =
@@ -257,8 +257,8 @@ impl Services {
     pub fn decide(&self, range: &AddressRange<'_>, now: Timestamp) -> ServiceChanges {
         let services = self.wanted();
         let predecessors = self.predecessors(&services);
-        let inherited: BTreeSet<&Service> = predecessors.values().flatten().copied().collect();
-        let is_older = |service: &Service, period| {
+        let inherited: BTreeSet<&ServiceKey> = predecessors.values().flatten().copied().collect();
+        let is_older = |service: &ServiceKey, period| {
             !inherited.contains(service)
                 && now.duration_since(self.former[service].0.since) >= period
         };
@@ -306,7 +306,7 @@ impl Services {
                 .map(|(network, address)| (*address, network.clone()))
                 .collect();
             let aliases = self.cached_names(service);
-            let successor = self.renamed.get(&service.0).and_then(|it| it.get(&service.1)).cloned();
+            let successor = self.renamed.get(&service.group).and_then(|it| it.get(&service.name)).cloned();
             let record = ServiceAddresses { addresses, aliases, inherited, successor, problem };
             records.extend(self.store_txn(service, record, now));
         }
@@ -334,7 +334,7 @@ impl Services {
     /// Addresses that it loses stay reserved for it.
     fn store_txn(
         &self,
-        service: &Service,
+        service: &ServiceKey,
         record: ServiceAddresses,
         now: Timestamp,
     ) -> Option<Txn> {
@@ -346,14 +346,14 @@ impl Services {
         let key = SERVICE_ADDRESSES.key(service);
         let txn = Txn::new()
             .when(key.unchanged(revision))
-            .when(OBJECTS.key(service_object(service.clone())).exists())
+            .when(OBJECTS.key(service.object()).exists())
             .then(key.put(&record));
         Some(self.reserve_former(txn, service, previous, &record.addresses, now))
     }
 
     /// Returns the transaction that removes the record of an object that no longer has virtual
     /// addresses.
-    fn release_txn(&self, service: &Service, now: Timestamp) -> Txn {
+    fn release_txn(&self, service: &ServiceKey, now: Timestamp) -> Txn {
         let key = SERVICE_ADDRESSES.key(service);
         let (previous, revision) = self.current.get(service).cloned().unwrap_or_default();
         let txn = Txn::new().when(key.unchanged(revision)).then(key.delete());
@@ -365,7 +365,7 @@ impl Services {
     fn reserve_former(
         &self,
         txn: Txn,
-        service: &Service,
+        service: &ServiceKey,
         before: Addresses,
         after: &Addresses,
         now: Timestamp,

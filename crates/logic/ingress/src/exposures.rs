@@ -19,8 +19,6 @@ use smr_state::{Cache, Event, KeyValue, Revision};
 
 use crate::replica::{Addresses, ContainerPorts, by_host_port};
 
-/// The group and name of a `containers` object.
-pub type ObjectName = (String, String);
 
 /// An object with ingress ports or routes.
 #[derive(Debug, Clone, PartialEq)]
@@ -49,7 +47,7 @@ pub(crate) struct ExposedReplica {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectRoute {
     /// The object that has the route.
-    pub object: ObjectName,
+    pub object: ServiceKey,
     /// The route.
     pub route: Route,
     /// Whether the stored definition has it. Otherwise it belongs to an earlier release that still
@@ -60,13 +58,13 @@ pub struct ObjectRoute {
 /// The part of the keyspace that decides where clients from outside are sent.
 #[derive(Debug, Default)]
 pub struct Exposures {
-    pub(crate) objects: BTreeMap<ObjectName, ExposedObject>,
+    pub(crate) objects: BTreeMap<ServiceKey, ExposedObject>,
     /// The other `containers` objects, each with the revision that created it. An earlier release
     /// of such an object may have ports or routes.
-    pub(crate) unexposed: BTreeMap<ObjectName, Revision>,
+    pub(crate) unexposed: BTreeMap<ServiceKey, Revision>,
     /// By replica and node. A replica that is moving has two entries.
     pub(crate) replicas: BTreeMap<(ReplicaKey, u64), ExposedReplica>,
-    pub(crate) maintenance: BTreeMap<ObjectName, String>,
+    pub(crate) maintenance: BTreeMap<ServiceKey, String>,
     pub(crate) down: BTreeSet<u64>,
     /// Those of `down` that do not respond at all, as opposed to their engine or disk.
     silent: BTreeSet<u64>,
@@ -187,7 +185,7 @@ impl Exposures {
     }
 
     /// Returns the ready replicas of existing objects, on nodes that are not down.
-    fn serving(&self) -> impl Iterator<Item = (ObjectName, &ExposedReplica)> {
+    fn serving(&self) -> impl Iterator<Item = (ServiceKey, &ExposedReplica)> {
         self.replicas.iter().filter_map(|((key, node), replica)| {
             let name = (key.group.clone(), key.name.clone());
             let exists = self.objects.contains_key(&name) || self.unexposed.contains_key(&name);
@@ -199,7 +197,7 @@ impl Exposures {
     /// Returns the stored statuses of an object's replicas, each with its node.
     pub(crate) fn replicas_of(
         &self,
-        (group, name): &ObjectName,
+        (group, name): &ServiceKey,
     ) -> impl Iterator<Item = (u64, &ExposedReplica)> {
         let key = |index| ReplicaKey::new(group, name, index);
         let replicas = self.replicas.range((key(0), 0)..=(key(u32::MAX), u64::MAX));

@@ -13,7 +13,6 @@ use smr_model::{
     spec::{ProxyProtocol, Route},
 };
 
-use crate::ObjectName;
 
 /// Where one node sends clients from outside.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -24,11 +23,11 @@ pub struct Plan {
     /// has its own entry.
     pub routes: Vec<RoutePlan>,
     /// What the routes of stopped objects show.
-    pub maintenance: BTreeMap<ObjectName, String>,
+    pub maintenance: BTreeMap<ServiceKey, String>,
     /// The transit addresses of this node's replicas, each with the container's address.
     pub local_replicas: BTreeMap<(Transport, SocketAddrV4), SocketAddrV4>,
     /// The objects that have ingress ports or routes.
-    pub objects: BTreeSet<ObjectName>,
+    pub objects: BTreeSet<ServiceKey>,
     /// The reasons why ready replicas get no clients, one sentence each.
     pub problems: Vec<String>,
     /// The time at which the plan changes even if its inputs do not.
@@ -60,7 +59,7 @@ pub struct PortPlan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoutePlan {
     /// The object that defines it.
-    pub object: ObjectName,
+    pub object: ServiceKey,
     /// The definition.
     pub route: Route,
     /// The ready replicas.

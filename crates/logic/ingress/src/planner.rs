@@ -13,7 +13,7 @@ use smr_mesh::{HostPort, NodeNumber, PortForwarding, PortTarget, PortTargets, Tr
 use smr_model::{IngressPort, ReplicaKey};
 
 use crate::{
-    exposures::{Exposures, ObjectName},
+    exposures::{Exposures, },
     plan::{Backend, Plan, PortPlan, RoutePlan},
     releases::{Releases, Reported},
     replica::{Addresses, ContainerPorts, ReadyReplica},
@@ -175,7 +175,7 @@ impl Planner {
 
     fn plan_port(
         &self,
-        name: &ObjectName,
+        name: &ServiceKey,
         host: HostPort,
         port: &IngressPort,
         serving: Vec<(&ReadyReplica, u16)>,
@@ -203,7 +203,7 @@ impl Planner {
     /// of that version.
     fn port_targets(
         &self,
-        name: &ObjectName,
+        name: &ServiceKey,
         host: HostPort,
         has_affinity: bool,
         serving: &[(&ReadyReplica, u16)],
@@ -268,7 +268,7 @@ struct PortOwners<'a> {
     exposures: &'a Exposures,
     /// The objects that publish each port, oldest first. Those that have it only in an earlier
     /// release come last.
-    publishers: BTreeMap<HostPort, Vec<&'a ObjectName>>,
+    publishers: BTreeMap<HostPort, Vec<&'a ServiceKey>>,
 }
 
 impl<'a> PortOwners<'a> {
@@ -289,7 +289,7 @@ impl<'a> PortOwners<'a> {
                 claims.insert((host, is_dropped, object.created, object.name));
             }
         }
-        let mut publishers: BTreeMap<HostPort, Vec<&ObjectName>> = BTreeMap::new();
+        let mut publishers: BTreeMap<HostPort, Vec<&ServiceKey>> = BTreeMap::new();
         for (host, _, _, name) in claims {
             publishers.entry(host).or_default().push(name);
         }
@@ -297,9 +297,9 @@ impl<'a> PortOwners<'a> {
     }
 
     /// Returns the object with a replica on the node, ready or not, or else the first one.
-    fn owner(&self, host: HostPort, node: u64) -> Option<&'a ObjectName> {
+    fn owner(&self, host: HostPort, node: u64) -> Option<&'a ServiceKey> {
         let publishers = self.publishers.get(&host)?;
-        let runs_on_node = |name: &&ObjectName| {
+        let runs_on_node = |name: &&ServiceKey| {
             let mut replicas = self.exposures.replicas_of(name);
             replicas.any(|(at, replica)| at == node && replica.ports.published.contains_key(&host))
         };
@@ -329,9 +329,9 @@ fn prefer_usable<'a>(
 }
 
 /// A route with its object and the replicas that serve it.
-type ServedRoute<'a> = (&'a ObjectName, smr_model::spec::Route, crate::releases::Targets<'a>);
+type ServedRoute<'a> = (&'a ServiceKey, smr_model::spec::Route, crate::releases::Targets<'a>);
 
-fn is_docker_container((group, name): &ObjectName) -> bool {
+fn is_docker_container((group, name): &ServiceKey) -> bool {
     let key = smr_model::ObjectKey::new(smr_model::Kind::Containers, group, name);
     smr_model::docker_names::is_container_key(&key)
 }
@@ -382,7 +382,7 @@ fn object_of(key: &ReplicaKey) -> (&str, &str) {
     (&key.group, &key.name)
 }
 
-fn as_refs((group, name): &ObjectName) -> (&str, &str) {
+fn as_refs((group, name): &ServiceKey) -> (&str, &str) {
     (group, name)
 }
 

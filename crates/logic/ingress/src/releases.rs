@@ -12,7 +12,7 @@ use smr_model::{Exposure, IngressPort, best_route, spec::Route};
 use smr_state::Revision;
 
 use crate::{
-    exposures::{ExposedObject, Exposures, ObjectName},
+    exposures::{ExposedObject, Exposures, },
     replica::{ReadyReplica, by_host_port},
 };
 
@@ -24,7 +24,7 @@ pub(crate) type Targets<'a> = Vec<(&'a ReadyReplica, u16)>;
 
 /// An object with its ready replicas, grouped by release.
 pub(crate) struct Releases<'a> {
-    pub(crate) name: &'a ObjectName,
+    pub(crate) name: &'a ServiceKey,
     pub(crate) created: Revision,
     /// The stored definition, if it has ports or routes.
     defined: Option<&'a ExposedObject>,

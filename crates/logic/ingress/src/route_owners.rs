@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use smr_model::spec::Route;
 
-use crate::{exposures::ObjectName, releases::Releases};
+use crate::{ releases::Releases};
 
 /// The objects that define each route, oldest first, by host and path.
 pub(crate) struct RouteOwners<'a>(BTreeMap<String, Vec<(&'a Releases<'a>, &'a Route)>>);
@@ -27,7 +27,7 @@ impl<'a> RouteOwners<'a> {
     }
 
     /// Returns the newest object with a ready replica, or else the newest.
-    pub(crate) fn owner(&self, route: &Route) -> Option<&'a ObjectName> {
+    pub(crate) fn owner(&self, route: &Route) -> Option<&'a ServiceKey> {
         let owners = self.0.get(&route.key())?;
         let serving = owners.iter().rfind(|(object, _)| object.has_ready_replicas());
 
@@ -35,7 +35,7 @@ impl<'a> RouteOwners<'a> {
     }
 
     /// A guard must not wait for a release, which may fail. So a predecessor gets those of its successor.
-    pub(crate) fn apply_successor_guards(&self, object: &ObjectName, route: &mut Route) {
+    pub(crate) fn apply_successor_guards(&self, object: &ServiceKey, route: &mut Route) {
         let newest = self.0.get(&route.key()).and_then(|owners| owners.last());
 
         if let Some((_, defined)) = newest.filter(|(successor, _)| successor.name != object) {

@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use smr_model::{DEFAULT_PREFIX, Kind, ObjectKey, ReplicaKey};
+use smr_model::{ServiceKey, DEFAULT_PREFIX, Kind, ObjectKey, ReplicaKey};
 
 /// The form of a table's keys.
 pub trait Key {
@@ -56,11 +56,6 @@ pub enum ImageName {}
 pub fn service_of(object: &ObjectKey) -> Option<(&str, &str)> {
     let runs = object.kind == Kind::Containers && object.prefix == DEFAULT_PREFIX;
     runs.then_some((&object.group, &object.name))
-}
-
-/// Returns the object that a [`Service`] key stands for.
-pub fn service_object((group, name): (String, String)) -> ObjectKey {
-    ObjectKey::new(Kind::Containers, group, name)
 }
 
 /// Takes the next element. A `/` that ends the key is left, so that the key is rejected.
@@ -184,14 +179,20 @@ impl AsKey<Kind> for Kind {
 }
 
 impl Key for Service {
-    type Parsed = (String, String);
+    type Parsed = ServiceKey;
 
     fn take(text: &mut &str) -> Option<Self::Parsed> {
-        Some((element(text)?.to_owned(), element(text)?.to_owned()))
+        Some(ServiceKey::new(element(text)?, element(text)?))
     }
 
     fn of_object(object: &ObjectKey) -> Option<String> {
         service_of(object).map(|(group, name)| format!("{group}/{name}"))
+    }
+}
+
+impl AsKey<Service> for ServiceKey {
+    fn write(&self, text: &mut String) {
+        text.extend([&*self.group, "/", &*self.name]);
     }
 }
 
@@ -226,7 +227,7 @@ impl Key for ObjectKey {
 
     fn take(text: &mut &str) -> Option<Self> {
         let (prefix, version, kind) = (element(text)?, element(text)?, Kind::take(text)?);
-        let (group, name) = Service::take(text)?;
+        let ServiceKey { group, name } = Service::take(text)?;
         Some(Self { prefix: format!("{prefix}/{version}"), kind, group, name })
     }
 

@@ -23,7 +23,7 @@ mod values;
 
 pub use change::{Change, list_together};
 pub use key::{
-    AsKey, Group, ImageName, Key, OfService, Padded, Service, Text, service_object, service_of,
+    AsKey, Group, ImageName, Key, OfService, Padded, Service, Text,  service_of,
 };
 pub use row::{DecodeError, Row, decode, encode, unreadable_rows};
 pub use rules::{Layout, Rules, WorkerView, Writer};

@@ -59,7 +59,7 @@ pub use ports::{
 };
 pub use report::{Leases, LinkReport, Observation, Reports};
 pub use services::{
-    Addresses, FormerAddresses, Service, ServicePlan, ServiceView, allocate_addresses,
+    Addresses, FormerAddresses, ServicePlan, ServiceView, allocate_addresses,
     service_block,
 };
 pub use subnet::{Exhausted, SubnetKey, choose_subnet, subnets_of};

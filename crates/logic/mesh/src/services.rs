@@ -10,6 +10,7 @@ use std::{
     net::Ipv4Addr,
 };
 
+use smr_model::ServiceKey;
 use ipnet::Ipv4Net;
 
 use crate::{Leases, NetworkConfig, Pools, SubnetKey, choose_subnet, isolated::reserved};
@@ -21,8 +22,6 @@ const MAX_ADDRESSES_PER_SUBNET: usize = 16_384;
 /// Services get at most one in this many subnets, which leaves the rest for nodes.
 const SUBNET_SHARE_DIVISOR: u32 = 4;
 
-/// Group and name of a service.
-pub type Service = (String, String);
 
 /// Addresses by name of the network.
 pub type Addresses = BTreeMap<String, Ipv4Addr>;
@@ -42,11 +41,11 @@ pub struct ServiceView<'a> {
     /// The address pools of isolated networks, which are reserved for them.
     pub pools: &'a Pools,
     /// The services that need addresses, each with its networks.
-    pub services: &'a BTreeMap<Service, BTreeSet<String>>,
+    pub services: &'a BTreeMap<ServiceKey, BTreeSet<String>>,
     /// The current addresses.
-    pub current: &'a BTreeMap<Service, Addresses>,
+    pub current: &'a BTreeMap<ServiceKey, Addresses>,
     /// The addresses of removed services, which clients may have cached.
-    pub former: &'a BTreeMap<Service, FormerAddresses>,
+    pub former: &'a BTreeMap<ServiceKey, FormerAddresses>,
 }
 
 /// The addresses of a removed service.
@@ -63,7 +62,7 @@ pub struct FormerAddresses {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServicePlan {
     /// The addresses of every service.
-    pub addresses: BTreeMap<Service, Addresses>,
+    pub addresses: BTreeMap<ServiceKey, Addresses>,
     /// Subnets to lease before the addresses are used.
     pub lease: Vec<SubnetKey>,
     /// Subnets to release afterwards.
@@ -81,7 +80,7 @@ pub fn allocate_addresses(view: &ServiceView<'_>) -> ServicePlan {
     let mut subnets = Subnets::from_view(view);
     let mut space = AddressSpace::new(view.config);
     let mut plan = ServicePlan::default();
-    let is_on = |service: &Service, network: &String| {
+    let is_on = |service: &ServiceKey, network: &String| {
         view.services.get(service).is_some_and(|networks| networks.contains(network))
     };
     let mut left = Vec::new();
@@ -218,7 +217,7 @@ struct AddressSpace<'a> {
     unassigned: BTreeMap<Ipv4Net, BTreeSet<Ipv4Addr>>,
     /// Released addresses by network: the previous service, the address, and whether it may be
     /// reused.
-    released: BTreeMap<String, Vec<(Service, Ipv4Addr, bool)>>,
+    released: BTreeMap<String, Vec<(ServiceKey, Ipv4Addr, bool)>>,
 }
 
 impl<'a> AddressSpace<'a> {
@@ -259,7 +258,7 @@ impl<'a> AddressSpace<'a> {
     }
 
     /// Allocates an address for a service on a network, preferring the one it had before.
-    fn allocate(&mut self, service: &Service, network: &str) -> Option<Ipv4Addr> {
+    fn allocate(&mut self, service: &ServiceKey, network: &str) -> Option<Ipv4Addr> {
         if let Some(released) = self.released.get_mut(network)
             && let Some(index) = released.iter().position(|(owner, ..)| owner == service)
         {

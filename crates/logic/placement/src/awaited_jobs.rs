@@ -3,14 +3,14 @@
 //! A node would wait for them too, but a replica that is assigned the new release cannot restart
 //! or fail over with the old one.
 
-use smr_model::{
+use smr_model::{ServiceKey, 
     ReplicaKey, ReplicaState, Spec,
     spec::{Condition, Dependency},
 };
 use smr_reconcile::is_job;
 
 use crate::{
-    Controller, GroupName, controller::Scope, object::Object, project::Hold, rollout::AwaitedJobs,
+    Controller,  controller::Scope, object::Object, project::Hold, rollout::AwaitedJobs,
 };
 
 impl From<Option<&Hold>> for AwaitedJobs {
@@ -25,13 +25,13 @@ impl From<Option<&Hold>> for AwaitedJobs {
 
 impl Controller {
     /// Returns the state of the jobs before an object's release. Unless they are done, their next change wakes it.
-    pub(crate) fn watch_jobs(&mut self, name: &GroupName) -> AwaitedJobs {
+    pub(crate) fn watch_jobs(&mut self, name: &ServiceKey) -> AwaitedJobs {
         let mut worst = AwaitedJobs::Done;
         for dependency in self.objects.get(name).map(Object::open_dependencies).unwrap_or_default()
         {
             let from_group = self.objects.range((dependency.group.clone(), String::new())..);
             for (job, object) in from_group
-                .take_while(|(it, _)| it.0 == dependency.group)
+                .take_while(|(it, _)| it.group == dependency.group)
                 .filter(|(it, _)| *it != name)
             {
                 if let Some(state) =
@@ -48,7 +48,7 @@ impl Controller {
     pub(crate) fn wake_dependents(&mut self, group: &str, job: &str) {
         if !self.awaiting.is_empty() {
             for name in
-                self.awaiting.remove(&(group.to_owned(), job.to_owned())).unwrap_or_default()
+                self.awaiting.remove(&ServiceKey::new(group, job)).unwrap_or_default()
             {
                 self.mark(name, Scope::Rollout);
             }

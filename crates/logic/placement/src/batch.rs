@@ -6,7 +6,7 @@ use serde::Serialize;
 use smr_keyspace::{
     ASSIGNMENTS, OBJECTS, RELEASES, RESTARTS, ROLLOUTS, RowKey, STATUSES, VERDICTS,
 };
-use smr_model::{Assignment, Event, GenerationStatus, ObjectKey, Release, ReplicaKey, Rollout};
+use smr_model::{ServiceKey, Assignment, Event, GenerationStatus, ObjectKey, Release, ReplicaKey, Rollout};
 use smr_state::{Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
 /// Maximum operations, and compares, per transaction.
@@ -21,7 +21,7 @@ const MAX_EVENTS: usize = 1000;
 /// changed.
 #[derive(Debug, Clone, Default)]
 pub struct AssignmentBatch {
-    objects: BTreeMap<(String, String), ObjectWrites>,
+    objects: BTreeMap<ServiceKey, ObjectWrites>,
 }
 
 /// The writes for one object.
@@ -44,7 +44,7 @@ struct Write {
 #[derive(Debug, Clone, Default)]
 pub struct ObjectTxn {
     /// Group and name of the object.
-    pub object: (String, String),
+    pub object: ServiceKey,
     /// The writes and their compares.
     pub txn: Txn,
     /// Events to commit with them.
@@ -148,7 +148,7 @@ impl AssignmentBatch {
     }
 
     fn writes_for(&mut self, group: &str, name: &str) -> &mut ObjectWrites {
-        self.objects.entry((group.to_owned(), name.to_owned())).or_default()
+        self.objects.entry(ServiceKey::new(group, name)).or_default()
     }
 
     /// Groups the packs, in order, into as few transactions as possible.
@@ -193,7 +193,7 @@ impl ObjectWrites {
     }
 
     /// Splits the writes, in order, into as few packs as possible.
-    fn into_txns(self, object: &(String, String)) -> Vec<ObjectTxn> {
+    fn into_txns(self, object: &ServiceKey) -> Vec<ObjectTxn> {
         let Self { conditions, writes, events } = self;
         let start = || ObjectTxn {
             object: object.clone(),

@@ -11,14 +11,14 @@ use smr_keyspace::{
     ASSIGNMENTS, COPIES, Change, HEALTH, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, RELEASES,
     REMOVED, RESTARTS, ROLLOUTS, Row, STATUSES, STOPS, VERDICTS, VOLUMES, service_of,
 };
-use smr_model::{
+use smr_model::{ServiceKey, 
     Assignment, Kind, ObjectKey, Release, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout, Spec,
 };
 use smr_scheduler::{KeptContainer, Node, Scheduler};
 use smr_state::{KeyValue, Revision};
 
 use crate::{
-    AppliedObject, GroupName, NODE_PREFIXES, Nodes, VolumeDirectory,
+    AppliedObject,  NODE_PREFIXES, Nodes, VolumeDirectory,
     nodes::Changed,
     object::{CurrentGeneration, DesiredState, Object, ObservedStatus, PreviousGeneration},
     port_conflicts::PortConflicts,
@@ -46,34 +46,34 @@ pub struct Controller {
     pub(crate) ready_within: Duration,
     decode: Decode,
     pub(crate) nodes: Arc<Nodes>,
-    pub(crate) objects: BTreeMap<GroupName, Object>,
+    pub(crate) objects: BTreeMap<ServiceKey, Object>,
     pub(crate) scheduler: Scheduler,
     /// Replicas with a restart token.
     pub(crate) restarts: BTreeSet<ReplicaKey>,
     /// The volumes in each copy, by its first replica and its node.
     pub(crate) copies: BTreeMap<(ReplicaKey, u64), BTreeSet<String>>,
     /// Objects that need a new decision.
-    pub(crate) dirty: BTreeMap<GroupName, Scope>,
+    pub(crate) dirty: BTreeMap<ServiceKey, Scope>,
     /// Objects that may need more previous generations loaded.
-    needs_history: BTreeSet<GroupName>,
+    needs_history: BTreeSet<ServiceKey>,
     /// Whether nodes have changed since the scheduler last ran.
     pub(crate) nodes_changed: bool,
     /// Next timer deadline of each rollout.
-    pub(crate) rollout_wakeups: BTreeMap<GroupName, Timestamp>,
+    pub(crate) rollout_wakeups: BTreeMap<ServiceKey, Timestamp>,
     /// The objects whose rollouts wait for each job.
-    pub(crate) awaiting: BTreeMap<GroupName, BTreeSet<GroupName>>,
+    pub(crate) awaiting: BTreeMap<ServiceKey, BTreeSet<ServiceKey>>,
     /// The services that depend on the completion of each job or replica.
-    pub(crate) job_awaiters: BTreeMap<GroupName, BTreeSet<GroupName>>,
+    pub(crate) job_awaiters: BTreeMap<ServiceKey, BTreeSet<ServiceKey>>,
     /// Services whose verdict may have changed.
-    pub(crate) unjudged: BTreeSet<GroupName>,
+    pub(crate) unjudged: BTreeSet<ServiceKey>,
     /// The end of each service's monitor time.
-    pub(crate) monitored: BTreeMap<GroupName, Timestamp>,
+    pub(crate) monitored: BTreeMap<ServiceKey, Timestamp>,
     /// The current release of each project, by group.
     pub(crate) releases: BTreeMap<String, (Release, Revision)>,
     /// The groups whose release may advance.
     pub(crate) dirty_releases: BTreeSet<String>,
     /// The services that a release holds back, each with the group of that release.
-    pub(crate) holds: BTreeMap<GroupName, (String, Hold)>,
+    pub(crate) holds: BTreeMap<ServiceKey, (String, Hold)>,
     /// Host port conflicts with other programs.
     pub(crate) port_conflicts: PortConflicts,
     pub(crate) start_failures: StartFailures,
@@ -82,10 +82,10 @@ pub struct Controller {
     /// The backup targets with `allowWorkers`.
     pub(crate) targets_for_workers: BTreeSet<ObjectKey>,
     /// Objects with a volume search in progress, and its next deadline.
-    pub(crate) searching: BTreeMap<GroupName, Option<Timestamp>>,
+    pub(crate) searching: BTreeMap<ServiceKey, Option<Timestamp>>,
     /// Objects with a replica that is about to create a volume, unless another replica creates it
     /// first.
-    pub(crate) objects_creating_volumes: BTreeSet<GroupName>,
+    pub(crate) objects_creating_volumes: BTreeSet<ServiceKey>,
     /// Nodes that accept replicas.
     accepting: BTreeSet<u64>,
     /// Nodes that began to accept replicas in this term.
@@ -233,7 +233,7 @@ impl Controller {
     }
 
     /// Changes what only the verdict on a service depends on.
-    fn update_object(&mut self, name: GroupName, change: impl FnOnce(&mut Object)) {
+    fn update_object(&mut self, name: ServiceKey, change: impl FnOnce(&mut Object)) {
         let object = self.objects.entry(name.clone()).or_default();
         change(object);
 
@@ -270,7 +270,7 @@ impl Controller {
         let mut missing = Vec::new();
         for name in std::mem::take(&mut self.needs_history) {
             let Some(object) = self.objects.get(&name) else { continue };
-            let key = ObjectKey::new(Kind::Containers, &name.0, &name.1);
+            let key = ObjectKey::new(Kind::Containers, &name.group, &name.name);
             let of_object = object.previous_generations().into_iter();
             let unknown = of_object.filter(|it| !object.previous.contains_key(it));
             missing.extend(unknown.map(|generation| (key.clone(), generation)));
@@ -285,7 +285,7 @@ impl Controller {
         generation: u64,
         found: Option<AppliedObject>,
     ) {
-        let Some(object) = self.objects.get_mut(&(key.group.clone(), key.name.clone())) else {
+        let Some(object) = self.objects.get_mut(&key.service()) else {
             return;
         };
         let Some(current) = object.current() else { return };
@@ -295,7 +295,7 @@ impl Controller {
     }
 
     /// Marks an object as needing a new decision.
-    pub fn mark_dirty(&mut self, object: GroupName) {
+    pub fn mark_dirty(&mut self, object: ServiceKey) {
         self.mark_release_of(&object);
         self.mark(object, Scope::Placement);
     }
@@ -329,7 +329,7 @@ impl Controller {
         }
     }
 
-    pub(crate) fn mark(&mut self, object: GroupName, scope: Scope) {
+    pub(crate) fn mark(&mut self, object: ServiceKey, scope: Scope) {
         let known = self.dirty.entry(object).or_insert(scope);
         *known = scope.max(*known);
     }
@@ -418,7 +418,7 @@ impl Controller {
     fn apply_volume(&mut self, key: ObjectKey, kv: Option<&KeyValue>) {
         let first = (key.group.clone(), String::new());
         let of_group =
-            self.objects.range(first..).take_while(|((group, _), _)| *group == key.group);
+            self.objects.range(first..).take_while(|(ServiceKey { group, .. }, _)| *group == key.group);
         let users = of_group.filter(|(_, object)| {
             object.current().is_some_and(|current| current.has_named_volumes)
         });
@@ -474,7 +474,7 @@ impl Controller {
         }
     }
 
-    fn apply_rollout(&mut self, name: GroupName, row: Row<Rollout>, revision: Revision) {
+    fn apply_rollout(&mut self, name: ServiceKey, row: Row<Rollout>, revision: Revision) {
         let object = self.objects.entry(name.clone()).or_default();
         let written = object.written_rollout.take();
         // An unreadable record is not replaced: that write would compare with revision 0.

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use smr_keyspace::Row;
-use smr_model::{Definition, ReplicaKey, VolumeCopy};
+use smr_model::{ServiceKey, Definition, ReplicaKey, VolumeCopy};
 use smr_reconcile::{has_read_volumes, read_volumes};
 
-use crate::{Controller, GroupName, controller::Scope};
+use crate::{Controller,  controller::Scope};
 
 impl Controller {
     pub(crate) fn apply_copy(&mut self, key: (ReplicaKey, u64), row: Row<VolumeCopy>) {
@@ -36,8 +36,8 @@ impl Controller {
     }
 
     /// Returns the nodes with a copy for a replica of this object that has no data.
-    pub(crate) fn copies_of_forgotten_data(&self, name: &GroupName) -> impl Iterator<Item = u64> {
-        let bound = |index| (ReplicaKey::new(&name.0, &name.1, index), 0);
+    pub(crate) fn copies_of_forgotten_data(&self, name: &ServiceKey) -> impl Iterator<Item = u64> {
+        let bound = |index| (ReplicaKey::new(&name.group, &name.name, index), 0);
         let object = self.objects.get(name);
         let has_data =
             move |index| object.is_some_and(|object| object.locations.contains_key(&index));

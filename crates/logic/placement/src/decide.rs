@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_model::{
+use smr_model::{ServiceKey, 
     Assignment, Availability, Event, Kind, ObjectKey, Reason, ReplicaKey, RolloutState,
     VolumeSearch,
 };
@@ -11,7 +11,7 @@ use smr_reconcile::{has_named_volumes, has_read_volumes};
 use smr_scheduler::Replica;
 
 use crate::{
-    AssignmentBatch, Controller, GroupName, Nodes, UnlocatedReplica, VolumePlacement,
+    AssignmentBatch, Controller,  Nodes, UnlocatedReplica, VolumePlacement,
     controller::Scope,
     object::{DesiredState, PreviousGeneration},
     rollout::{AwaitedJobs, RolloutInput, RolloutReplica, RolloutStep, rollout},
@@ -79,7 +79,7 @@ impl Controller {
         self.judge_services(&unjudged, now);
         self.update_holds();
 
-        let stepped: BTreeSet<GroupName> = self.dirty.keys().cloned().collect();
+        let stepped: BTreeSet<ServiceKey> = self.dirty.keys().cloned().collect();
         self.decide_assignments(now, &mut batch);
         self.judge_services(&stepped, now);
 
@@ -91,14 +91,14 @@ impl Controller {
 
     /// Advances the rollouts of all dirty objects, and places their replicas.
     fn decide_assignments(&mut self, now: Timestamp, batch: &mut AssignmentBatch) {
-        let mut generations: BTreeMap<GroupName, Generations> = BTreeMap::new();
+        let mut generations: BTreeMap<ServiceKey, Generations> = BTreeMap::new();
         let mut changed = BTreeSet::new();
         for (name, scope) in std::mem::take(&mut self.dirty) {
             self.rollout_wakeups.remove(&name);
             let is_withheld = self.is_withheld(&name);
             let is_held = self.hold_of(&name).is_some();
             let Some(object) = self.objects.get_mut(&name) else {
-                self.scheduler.remove_workload(&name.0, &name.1);
+                self.scheduler.remove_workload(&name.group, &name.name);
                 continue;
             };
             object.is_held = is_held;
@@ -117,7 +117,7 @@ impl Controller {
             }
         }
         for change in self.scheduler.settle(now) {
-            changed.insert((change.key.group, change.key.name));
+            changed.insert(ServiceKey::new(change.key.group, change.key.name));
         }
         changed.retain(|name| !self.is_withheld(name));
         for name in changed {
@@ -149,18 +149,18 @@ impl Controller {
     }
 
     /// Removes the assignments and rollout of a deleted object.
-    fn remove(&mut self, name: &GroupName, batch: &mut AssignmentBatch) {
-        self.scheduler.remove_workload(&name.0, &name.1);
+    fn remove(&mut self, name: &ServiceKey, batch: &mut AssignmentBatch) {
+        self.scheduler.remove_workload(&name.group, &name.name);
         self.start_failures.forget(name, |_| true);
         self.searching.remove(name);
         self.objects_creating_volumes.remove(name);
         let Some(object) = self.objects.get_mut(name) else { return };
         object.is_rolling = false;
         if !object.assignments.is_empty() || object.rollout.is_some() {
-            batch.require(&ObjectKey::new(Kind::Containers, &name.0, &name.1), 0);
+            batch.require(&ObjectKey::new(Kind::Containers, &name.group, &name.name), 0);
         }
         for (index, (_, revision)) in &object.assignments {
-            let replica = ReplicaKey::new(&name.0, &name.1, *index);
+            let replica = ReplicaKey::new(&name.group, &name.name, *index);
             batch.delete(&replica, *revision);
             object.written.insert(*index, None);
             if self.restarts.contains(&replica) {
@@ -168,7 +168,7 @@ impl Controller {
             }
         }
         if let Some((_, revision)) = &object.rollout {
-            batch.delete_rollout(&name.0, &name.1, *revision);
+            batch.delete_rollout(&name.group, &name.name, *revision);
         }
         if object.is_gone() {
             self.objects.remove(name);
@@ -178,7 +178,7 @@ impl Controller {
     /// Advances an object's rollout and passes any changes to the scheduler.
     fn step(
         &mut self,
-        name: &GroupName,
+        name: &ServiceKey,
         scope: Scope,
         now: Timestamp,
         batch: &mut AssignmentBatch,
@@ -192,17 +192,17 @@ impl Controller {
             self.rollout_wakeups.insert(name.clone(), wake);
         }
         if let Some(record) = &step.record {
-            let key = ObjectKey::new(Kind::Containers, &name.0, &name.1);
+            let key = ObjectKey::new(Kind::Containers, &name.group, &name.name);
             batch.require(&key, current.revision);
             let before = object.rollout.as_ref().filter(|(it, _)| it.uid == record.uid);
             let stored_at = object.rollout.as_ref().map_or(0, |(_, stored_at)| *stored_at);
-            batch.put_rollout(&name.0, &name.1, record, stored_at);
+            batch.put_rollout(&name.group, &name.name, record, stored_at);
             let is_new = before.is_none_or(|(it, _)| it.to != record.to || it.state.is_terminal());
             if is_new && !record.state.is_terminal() {
                 let message = format!("from generation {} to {}", record.from, record.to);
                 batch.event(
-                    &name.0,
-                    &name.1,
+                    &name.group,
+                    &name.name,
                     event(&self.name, now, "rollout_started", key.clone(), message),
                 );
             }
@@ -210,8 +210,8 @@ impl Controller {
                 && let Some(kind) = rollout_event_kind(record.state)
             {
                 batch.event(
-                    &name.0,
-                    &name.1,
+                    &name.group,
+                    &name.name,
                     event(&self.name, now, kind, key, record.message.clone()),
                 );
             }
@@ -232,7 +232,7 @@ impl Controller {
     /// Updates the scheduler's workload for an object.
     fn place(
         &mut self,
-        name: &GroupName,
+        name: &ServiceKey,
         assign: &BTreeMap<u32, u64>,
         new: u64,
         mut results: VolumeResults,
@@ -375,7 +375,7 @@ impl Controller {
     /// known, the generation is withheld and they keep running unchanged.
     fn locate_gained_volumes(
         &self,
-        name: &GroupName,
+        name: &ServiceKey,
         assign: &mut BTreeMap<u32, u64>,
         now: Timestamp,
     ) -> VolumeResults {
@@ -389,7 +389,7 @@ impl Controller {
             let Some((before, _)) = object.assignments.get(&index) else { continue };
             let definitions =
                 object.definition(before.generation).zip(object.definition(generation));
-            let key = ReplicaKey::new(&name.0, &name.1, index);
+            let key = ReplicaKey::new(&name.group, &name.name, index);
             // A replica that was assigned but never started may move to another node with this
             // change.
             let has_started = object.data_on(index, generation).is_some();
@@ -430,7 +430,7 @@ impl Controller {
     /// `gains_volumes` marks an assigned replica that is gaining new volumes.
     fn find_volumes(
         &self,
-        name: &GroupName,
+        name: &ServiceKey,
         index: u32,
         generation: u64,
         gains_volumes: bool,
@@ -438,7 +438,7 @@ impl Controller {
     ) -> VolumePlacement {
         let found = self.objects.get(name).and_then(|it| Some((it, it.current()?)));
         let Some((object, current)) = found else { return VolumePlacement::default() };
-        let key = ReplicaKey::new(&name.0, &name.1, index);
+        let key = ReplicaKey::new(&name.group, &name.name, index);
         let assignment = object.assignments.get(&index).map(|(it, _)| it);
         let assignment = assignment.filter(|it| it.uid == current.uid);
         let definition = object.definition(generation);
@@ -470,7 +470,7 @@ impl Controller {
     }
 
     /// Returns the generations for an object that was changed only by the scheduler.
-    fn generations(&self, name: &GroupName) -> Generations {
+    fn generations(&self, name: &ServiceKey) -> Generations {
         let Some(object) = self.objects.get(name) else { return Generations::default() };
         Generations { assign: BTreeMap::new(), new: object.generation_of_new(None) }
     }
@@ -478,7 +478,7 @@ impl Controller {
     /// Runs the rollout planner. Also returns the generation for new replicas.
     fn plan_rollout(
         &self,
-        name: &GroupName,
+        name: &ServiceKey,
         jobs: &AwaitedJobs,
         now: Timestamp,
     ) -> (RolloutStep, u64) {
@@ -533,7 +533,7 @@ impl Controller {
     /// Writes the object's assignments that differ from the stored ones.
     fn assign(
         &mut self,
-        name: &GroupName,
+        name: &ServiceKey,
         generations: &Generations,
         why: &str,
         now: Timestamp,
@@ -548,7 +548,7 @@ impl Controller {
         let mut indexes: BTreeSet<u32> = object.assignments.keys().copied().collect();
         indexes.extend(current.indexes(&self.nodes));
         for index in indexes {
-            let replica = ReplicaKey::new(&name.0, &name.1, index);
+            let replica = ReplicaKey::new(&name.group, &name.name, index);
             let before = object.assignments.get(&index);
             let stored_at = before.map_or(0, |(_, stored_at)| *stored_at);
             let Some(decision) = self.scheduler.decision(&replica) else {
@@ -614,8 +614,8 @@ impl Controller {
                     self.nodes.name_of(to)
                 );
                 tracing::info!(replica = %replica, %message, "moving replica");
-                let key = ObjectKey::new(Kind::Containers, &name.0, replica.generated_name());
-                batch.event(&name.0, &name.1, event(&self.name, now, "assigned", key, message));
+                let key = ObjectKey::new(Kind::Containers, &name.group, replica.generated_name());
+                batch.event(&name.group, &name.name, event(&self.name, now, "assigned", key, message));
             }
 
             batch.put(&replica, &after, stored_at);
@@ -624,7 +624,7 @@ impl Controller {
         }
 
         if writes > 0 {
-            batch.require(&ObjectKey::new(Kind::Containers, &name.0, &name.1), revision);
+            batch.require(&ObjectKey::new(Kind::Containers, &name.group, &name.name), revision);
         }
     }
 }

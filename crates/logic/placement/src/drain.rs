@@ -5,15 +5,15 @@
 //! assignments and statuses alone, so it holds across several drains and a change of leader.
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{RolloutState, Spec};
+use smr_model::{ServiceKey, RolloutState, Spec};
 use smr_reconcile::is_job;
 
-use crate::{Controller, GroupName};
+use crate::{Controller, };
 
 impl Controller {
     /// Returns how many ready replicas may leave drained nodes now, or `None` for any number. Also
     /// notes whether the object must be placed again when its statuses change, and at what time.
-    pub(crate) fn limit_moves(&mut self, name: &GroupName, now: Timestamp) -> Option<u32> {
+    pub(crate) fn limit_moves(&mut self, name: &ServiceKey, now: Timestamp) -> Option<u32> {
         let object = self.objects.get_mut(name)?;
         let mut nodes = object.assignments.values().filter_map(|(it, _)| it.node);
         object.is_draining = nodes.any(|node| self.nodes.is_drained(node));

@@ -8,9 +8,9 @@ use serde::Deserialize;
 use smr_keyspace::{
     ASSIGNMENTS, EVENT_SLOTS, EVENTS, HEALTH, HISTORY, HOLDS, INSTANCES, LOCATIONS, NODE_SETTINGS,
     NODES, OBJECTS, PAST_RELEASES, RELEASES, REMOVED, RESTARTS, RowKey, STATUSES, TOKENS,
-    VOLUME_DATA, VOLUMES, service_object,
+    VOLUME_DATA, VOLUMES, 
 };
-use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeOrigin, docker_names};
+use smr_model::{ServiceKey, Kind, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeOrigin, docker_names};
 use smr_state::{Compare, Op, RangeOutcome, RangeQuery, Revision, Txn};
 
 use crate::Nodes;
@@ -107,8 +107,8 @@ pub fn garbage<E>(
     for (held, hold, revision) in HOLDS.readable(&read(&HOLDS.query())?.kvs) {
         let mut is_needed = false;
         for name in hold.into_keys() {
-            let (group, name) = name.split_once('/').unwrap_or((&held.0, &name));
-            is_needed |= is_stored(&service_object((group.to_owned(), name.to_owned())))?;
+            let (group, name) = name.split_once('/').unwrap_or((&held.group, &name));
+            is_needed |= is_stored(&ServiceKey::new(group, name).object())?;
         }
         if !is_needed {
             removals.push(Removal::unchanged(&HOLDS.key(held), revision));

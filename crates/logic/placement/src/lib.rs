@@ -47,5 +47,3 @@ pub use nodes::{NODE_PREFIXES, Nodes};
 pub use object::{AppliedObject, GenerationCause};
 pub use volumes::{UnlocatedReplica, VolumeDirectory, VolumeNode, VolumePlacement};
 
-/// Group and name of a `containers` object.
-pub type GroupName = (String, String);

@@ -7,22 +7,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{ReasonCode, ReplicaStatus};
+use smr_model::{ServiceKey, ReasonCode, ReplicaStatus};
 
-use crate::GroupName;
 
 /// How long a port conflict is remembered before the node is tried again.
 const CONFLICT_TTL: SignedDuration = SignedDuration::from_mins(10);
 
 /// Expiry time of each conflict, by object and node, and whether it is about shared storage.
 #[derive(Debug, Default)]
-pub(super) struct PortConflicts(BTreeMap<(GroupName, u64), (Timestamp, bool)>);
+pub(super) struct PortConflicts(BTreeMap<(ServiceKey, u64), (Timestamp, bool)>);
 
 impl PortConflicts {
     /// Applies a replica status and returns whether the object's blocked nodes changed.
     pub(super) fn observe(
         &mut self,
-        object: &GroupName,
+        object: &ServiceKey,
         node: u64,
         status: &ReplicaStatus,
         now: Timestamp,
@@ -41,18 +40,18 @@ impl PortConflicts {
     }
 
     /// Returns whether a node is avoided because it does not reach the object's shared storage.
-    pub(super) fn lacks_share(&self, object: &GroupName) -> bool {
+    pub(super) fn lacks_share(&self, object: &ServiceKey) -> bool {
         self.0.range((object.clone(), 0)..=(object.clone(), u64::MAX)).any(|(_, it)| it.1)
     }
 
     /// Returns the nodes that an object must avoid.
-    pub(super) fn nodes(&self, object: &GroupName) -> BTreeSet<u64> {
+    pub(super) fn nodes(&self, object: &ServiceKey) -> BTreeSet<u64> {
         let all = self.0.range((object.clone(), 0)..=(object.clone(), u64::MAX));
         all.map(|((_, node), _)| *node).collect()
     }
 
     /// Drops expired conflicts and returns the affected objects.
-    pub(super) fn expire(&mut self, now: Timestamp) -> BTreeSet<GroupName> {
+    pub(super) fn expire(&mut self, now: Timestamp) -> BTreeSet<ServiceKey> {
         let old = self.0.extract_if(.., |_, (until, _)| *until <= now);
         old.map(|((object, _), _)| object).collect()
     }

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use smr_model::ServiceKey;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::GroupName;
 
 /// How long the first node may fail. That covers several of its attempts.
 const FIRST_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
@@ -16,7 +16,7 @@ const MAX_DOUBLINGS: u32 = 5;
 
 /// The replicas that have failed to start and have not run since, by object and index.
 #[derive(Debug, Default)]
-pub(crate) struct StartFailures(BTreeMap<(GroupName, u32), Attempts>);
+pub(crate) struct StartFailures(BTreeMap<(ServiceKey, u32), Attempts>);
 
 #[derive(Debug, Default)]
 struct Attempts {
@@ -33,7 +33,7 @@ impl StartFailures {
     /// Records that a replica is failing on a node. Returns the nodes to avoid, which are none until it should leave.
     pub(crate) fn observe(
         &mut self,
-        object: &GroupName,
+        object: &ServiceKey,
         index: u32,
         node: u64,
         now: Timestamp,
@@ -57,13 +57,13 @@ impl StartFailures {
     }
 
     /// Forgets the replicas of an object for which `is_over` holds.
-    pub(crate) fn forget(&mut self, object: &GroupName, is_over: impl Fn(u32) -> bool) {
+    pub(crate) fn forget(&mut self, object: &ServiceKey, is_over: impl Fn(u32) -> bool) {
         let replicas = (object.clone(), 0)..=(object.clone(), u32::MAX);
         self.0.extract_if(replicas, |(_, index), _| is_over(*index)).for_each(drop);
     }
 
     /// Returns the objects whose deadline has just passed.
-    pub(crate) fn take_due(&mut self, now: Timestamp) -> Vec<GroupName> {
+    pub(crate) fn take_due(&mut self, now: Timestamp) -> Vec<ServiceKey> {
         let due = self.0.iter_mut().filter(|(_, attempts)| attempts.deadline <= now);
         due.filter_map(|(key, attempts)| {
             std::mem::take(&mut attempts.has_timer).then(|| key.0.clone())

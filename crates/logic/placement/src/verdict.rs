@@ -8,13 +8,13 @@ mod history;
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use smr_model::{
+use smr_model::{ServiceKey, 
     GenerationStatus, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState, Rollout, Spec,
     spec::Condition,
 };
 
 use crate::{
-    AssignmentBatch, Controller, GroupName,
+    AssignmentBatch, Controller, 
     controller::Scope,
     object::{CurrentGeneration, Object},
     project::Hold,
@@ -31,7 +31,7 @@ enum Replicas {
 
 impl Controller {
     /// Judges these services, and arranges to do so again when their monitor time or deadline ends.
-    pub(crate) fn judge_services(&mut self, services: &BTreeSet<GroupName>, now: Timestamp) {
+    pub(crate) fn judge_services(&mut self, services: &BTreeSet<ServiceKey>, now: Timestamp) {
         for service in services {
             let was_monitored = self.monitored.remove(service).is_some();
             let Some((verdict, monitored_until)) = self.judge(service, now) else { continue };
@@ -48,7 +48,7 @@ impl Controller {
                 self.mark(service.clone(), Scope::Rollout);
             }
             if is_new || was_monitored != monitored_until.is_some() {
-                self.mark_shared_takeovers(&service.0);
+                self.mark_shared_takeovers(&service.group);
             }
         }
     }
@@ -56,14 +56,14 @@ impl Controller {
     /// Writes the verdicts that differ from the stored ones.
     pub(crate) fn store_verdicts(
         &self,
-        services: &BTreeSet<GroupName>,
+        services: &BTreeSet<ServiceKey>,
         batch: &mut AssignmentBatch,
     ) {
         for service in services {
             let Some(object) = self.objects.get(service) else { continue };
             let Some(current) = object.current() else {
                 if object.stored_verdict.is_some() {
-                    batch.delete_verdict(&service.0, &service.1);
+                    batch.delete_verdict(&service.group, &service.name);
                 }
                 continue;
             };
@@ -76,14 +76,14 @@ impl Controller {
             }
 
             batch.require(&current.definition.key(), current.revision);
-            batch.put_verdict(&service.0, &service.1, &object.verdict);
+            batch.put_verdict(&service.group, &service.name, &object.verdict);
         }
     }
 
     /// Returns the verdict on a service, and when it changes without any event.
     fn judge(
         &self,
-        name: &GroupName,
+        name: &ServiceKey,
         now: Timestamp,
     ) -> Option<(ReleaseStatus, Option<Timestamp>)> {
         let object = self.objects.get(name)?;
@@ -128,7 +128,7 @@ impl Controller {
         Some((status, None))
     }
 
-    fn replicas(&self, name: &GroupName, object: &Object, current: &CurrentGeneration) -> Replicas {
+    fn replicas(&self, name: &ServiceKey, object: &Object, current: &CurrentGeneration) -> Replicas {
         let indexes: Vec<u32> = match current.replicas {
             Some(count) => (1..=count).collect(),
             None => object.assignments.keys().copied().collect(),
@@ -175,17 +175,17 @@ impl Controller {
     }
 
     /// Returns whether another service waits for this replica to complete. It is then not done while it runs.
-    fn is_awaited_job(&self, job: &GroupName, index: u32) -> bool {
+    fn is_awaited_job(&self, job: &ServiceKey, index: u32) -> bool {
         if self.job_awaiters.is_empty() {
             return false;
         }
-        let replica = ReplicaKey::new(&job.0, &job.1, index).generated_name();
+        let replica = ReplicaKey::new(&job.group, &job.name, index).generated_name();
         self.job_awaiters.contains_key(job)
-            || self.job_awaiters.contains_key(&(job.0.clone(), replica))
+            || self.job_awaiters.contains_key(&ServiceKey::new(&job.group, replica))
     }
 
     /// Adds a service's current definition to the index of awaited jobs, or removes it.
-    pub(crate) fn index_awaited_jobs(&mut self, service: &GroupName, is_added: bool) {
+    pub(crate) fn index_awaited_jobs(&mut self, service: &ServiceKey, is_added: bool) {
         let current = self.objects.get(service).and_then(Object::current);
         let Some(Spec::Containers(spec, _)) = current.map(|current| &current.definition.spec)
         else {

@@ -21,14 +21,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{
+use smr_model::{ServiceKey, 
     Definition, ListedVolume, NodeVolumes, ObjectKey, Reason, ReasonCode, ReplicaKey,
     ReplicaVolumes, Spec, VolumeOrigin, VolumeScope, VolumeSearch, spec::ContainersSpec,
 };
 use smr_reconcile::{NamedVolume, Objects, has_per_node_volumes, named_volumes};
 use smr_state::Revision;
 
-use crate::GroupName;
 
 /// Time a live node has to answer a search before its last list is used.
 const SEARCH_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
@@ -54,7 +53,7 @@ pub struct VolumeDirectory {
     /// The volume list of each node.
     lists: BTreeMap<u64, NodeVolumes>,
     /// Nodes of the volumes that replicas have written to, by engine name, object and index.
-    recorded: BTreeMap<String, BTreeMap<GroupName, BTreeMap<u32, u64>>>,
+    recorded: BTreeMap<String, BTreeMap<ServiceKey, BTreeMap<u32, u64>>>,
     /// The replicas that have found a volume to be on shared storage, by engine name.
     shared: BTreeMap<String, BTreeSet<ReplicaKey>>,
 }
@@ -229,7 +228,7 @@ impl VolumeDirectory {
 
     /// Returns the node on which a replica has written to a volume.
     pub(crate) fn written_on(&self, writer: &ReplicaKey, volume: &str) -> Option<u64> {
-        let replicas = self.recorded.get(volume)?.get(&(writer.group.clone(), writer.name.clone()));
+        let replicas = self.recorded.get(volume)?.get(&ServiceKey::new(&writer.group, &writer.name));
         replicas?.get(&writer.index).copied()
     }
 
@@ -352,7 +351,7 @@ impl VolumeDirectory {
     /// Returns whether the replica has a location record for this volume.
     fn has_record(&self, key: &ReplicaKey, volume: &NamedVolume) -> bool {
         let objects = self.recorded.get(&volume.source);
-        let replicas = objects.and_then(|it| it.get(&(key.group.clone(), key.name.clone())));
+        let replicas = objects.and_then(|it| it.get(&key.service()));
         replicas.is_some_and(|it| it.contains_key(&key.index))
     }
 

@@ -7,9 +7,9 @@ use std::{
 
 use smr_keyspace::{
     COPIES, HISTORY, HOLDS, JOB_RUNS, KEPT_FILES, LOCATIONS, OBJECTS, RESTARTS, RUNS,
-    service_object,
+    
 };
-use smr_model::{Kind, ReplicaKey};
+use smr_model::{ServiceKey, Kind, ReplicaKey};
 use smr_state::KeyRange;
 
 use crate::{
@@ -70,7 +70,7 @@ impl Part {
         claim: Claim,
         mut known: References,
     ) -> Result<Self, Error> {
-        let ((group, name), object) = (&**service, service_object((**service).clone()));
+        let (ServiceKey { group, name }, object) = (&**service, service.object());
         let mut part = Self { inputs: [OBJECTS.path(&object)].into(), ..Self::default() };
         let is_assigned = !claim.assigned.is_empty();
         for kv in source.rows(OBJECTS.key(&object).range())? {

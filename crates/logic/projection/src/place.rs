@@ -8,10 +8,10 @@ use smr_keyspace::{
     PROJECTS, PULLED_IMAGES, RESTARTS, RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS,
     TROUBLES, TRUST, Table, VOLUME_DATA, VOLUMES, WorkerView, service_of, table_of,
 };
-use smr_model::{Kind, ObjectKey, ReplicaKey};
+use smr_model::{ServiceKey, Kind, ObjectKey, ReplicaKey};
 
 /// The group and name of a `containers` object.
-pub(crate) type Service = Arc<(String, String)>;
+pub(crate) type Service = Arc<ServiceKey>;
 
 /// The tables with one row for each node, which only that worker gets.
 pub(crate) const NODE_TABLES: [Table<u64, Raw>; 8] = [
@@ -100,7 +100,7 @@ impl Place {
 }
 
 pub(crate) fn service(replica: ReplicaKey) -> Service {
-    Arc::new((replica.group, replica.name))
+    Arc::new(ServiceKey::new(replica.group, replica.name))
 }
 
 fn service_of_object(object: &ObjectKey) -> Option<Service> {

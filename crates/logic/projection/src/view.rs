@@ -50,7 +50,7 @@ impl View {
         for (service, holdings) in catalog.holdings.get(&node).into_iter().flatten() {
             for holding in holdings {
                 if let Holding::Status(index) = holding {
-                    let replica = ReplicaKey::new(&service.0, &service.1, *index);
+                    let replica = ReplicaKey::new(&service.group, &service.name, *index);
                     ranges.push(STATUSES.key((&replica, node)).range());
                 }
             }
@@ -231,7 +231,7 @@ impl View {
     fn sees(&self, service: &Service, entry: &Entry) -> bool {
         entry.public_rows > 0
             || self.parts.contains_key(service)
-            || self.groups.contains(&service.0)
+            || self.groups.contains(&service.group)
             || !entry.networks.is_disjoint(&self.networks)
     }
 

@@ -6,7 +6,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STOPS, service_object};
+use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STOPS, };
 use smr_model::{
     Definition, Event, Kind, Mask, ObjectKey, REGISTRIES_GROUP, ReasonCode, ReplicaKey,
     ReplicaState, ReplicaStatus,
@@ -194,12 +194,12 @@ impl<R: Records> Controller<R> {
                 row.update(&mut self.state.runs, replica);
             } else if let Some((service, row)) = change.row(&STOPS) {
                 self.changed_revision = revision;
-                let object = service_object(service);
+                let object = service.object();
                 self.dirty.extend(self.state.affected_by(&object));
                 row.update(&mut self.state.stops, object);
             } else if let Some((service, row)) = change.row(&HOLDS) {
                 self.changed_revision = revision;
-                let object = service_object(service);
+                let object = service.object();
                 self.dirty.extend(self.state.replicas_of(&object));
                 row.update(&mut self.state.holds, object);
             } else {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STATUSES, STOPS, service_object};
+use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STATUSES, STOPS, };
 use smr_model::{
     Definition, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, RunState,
     Spec, StoppedReplicas,
@@ -168,9 +168,9 @@ impl<R: Records> NodeState<R> {
             } else if let Some((replica, row)) = change.row(&RUNS) {
                 row.update(&mut self.runs, replica);
             } else if let Some((service, row)) = change.row(&STOPS) {
-                row.update(&mut self.stops, service_object(service));
+                row.update(&mut self.stops, service.object());
             } else if let Some((service, row)) = change.row(&HOLDS) {
-                row.update(&mut self.holds, service_object(service));
+                row.update(&mut self.holds, service.object());
             } else {
                 self.cluster.apply(change);
             }

@@ -8,7 +8,7 @@ use smr_placement::{AppliedObject, Controller, NODE_PREFIXES};
 use smr_state::{Command, Commit, KeyValue, MemoryView};
 
 use super::Leader;
-use crate::mirror::{Mirror, Object, ObjectName};
+use crate::mirror::{Mirror, Object, };
 
 /// How long a changed replica may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -62,7 +62,7 @@ impl Leader {
         &mut self,
         mirror: &Mirror,
         clock: Timestamp,
-    ) -> Vec<(ObjectName, Command)> {
+    ) -> Vec<(ServiceKey, Command)> {
         let is_due =
             self.placement.is_dirty() || self.placement.wake_at().is_some_and(|at| at <= clock);
         if self.pending_writes > 0 || !is_due {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::StreamExt as _;
 use jiff::Timestamp;
-use smr_keyspace::{Change, EVENTS, HEALTH, OBJECTS, ROLLOUTS, STOPS, service_object};
+use smr_keyspace::{Change, EVENTS, HEALTH, OBJECTS, ROLLOUTS, STOPS, };
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaStatus};
 use smr_planning::{NodeStates, ReplicaRecords, StoredRecord};
 use smr_state::{EventKind, KeyValue, Revision};
@@ -223,7 +223,7 @@ impl WatchState {
                 reload_states = true;
                 let on_node = self.known.iter().filter(|(_, records)| records.is_on(node));
                 changed.extend(on_node.map(|(key, _)| key.clone()));
-            } else if let Some(object) = STOPS.parse(path).map(service_object) {
+            } else if let Some(object) = STOPS.parse(path).map(|it| it.object()) {
                 let known = self.known.iter().filter(|(_, records)| records.has_no_node());
                 for (key, _) in known.filter(|(key, _)| key.object() == object) {
                     reload_states = true;

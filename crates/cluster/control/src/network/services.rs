@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use smr_keyspace::{SERVICE_ADDRESSES, decode};
 use smr_model::{Definition, ServiceAddresses};
-use smr_placement::GroupName;
 use smr_planning::Replacement;
 
 use crate::{Error, NetworkHandle};
 
 impl NetworkHandle<'_> {
     /// Returns all virtual addresses by group and name, from the local copy.
-    pub fn service_addresses(self) -> Result<BTreeMap<GroupName, ServiceAddresses>, Error> {
+    pub fn service_addresses(self) -> Result<BTreeMap<ServiceKey, ServiceAddresses>, Error> {
         let found = self.control.scan(SERVICE_ADDRESSES.query())?;
         // A record in a newer, unreadable format counts as empty.
         let read = |kv| Some((SERVICE_ADDRESSES.key_of(kv)?, decode(kv).unwrap_or_default()));

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use smr_keyspace::ROLLOUTS;
 use smr_model::{Kind, ObjectKey, Rollout, RolloutState};
-use smr_placement::GroupName;
 use smr_planning::{Actor, DecryptedObject, ReplicaView};
 use smr_state::Revision;
 use smr_wire::{RolloutAction, RolloutReplica, RolloutResponse, RolloutView};
@@ -12,7 +11,7 @@ use smr_wire::{RolloutAction, RolloutReplica, RolloutResponse, RolloutView};
 use crate::{Error, ReleasesHandle, now};
 
 /// All rollouts with their modification revisions, by group and name.
-pub type Rollouts = BTreeMap<GroupName, (Rollout, Revision)>;
+pub type Rollouts = BTreeMap<ServiceKey, (Rollout, Revision)>;
 
 impl ReleasesHandle<'_> {
     /// Returns all rollouts and the read revision, from the local copy. Unreadable ones are logged

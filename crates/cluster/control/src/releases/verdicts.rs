@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use smr_keyspace::{RELEASES, VERDICTS, service_object};
+use smr_keyspace::{RELEASES, VERDICTS, };
 use smr_model::{ObjectKey, ReleaseState, ReleaseStatus, ReplicaKey, Serving, Spec};
 use smr_planning::DecryptedObject;
 use smr_wire::{ReleaseOutcome, ServiceVerdict, VerdictList, VerdictRequest};
@@ -123,7 +123,7 @@ impl ReleasesHandle<'_> {
         for (service, verdict, _) in VERDICTS.readable(&rows).filter(|it| has_stopped(&it.1.status))
         {
             // The verdict on a replaced generation stays until the next one has any.
-            let key = service_object(service);
+            let key = service.object();
             let object = self.control.stored_object(&key).ok().flatten();
 
             if object.is_some_and(|it| it.uid == verdict.uid && it.generation == verdict.generation)

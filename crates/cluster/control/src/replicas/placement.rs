@@ -20,7 +20,7 @@ pub struct Written {
     pub revision: Revision,
     /// Group and name of objects whose writes were skipped, fully or in part, because their inputs
     /// changed. The caller must decide on them again.
-    pub conflicts: Vec<(String, String)>,
+    pub conflicts: Vec<ServiceKey>,
 }
 
 impl ReplicasHandle<'_> {

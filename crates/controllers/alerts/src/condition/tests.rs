@@ -54,7 +54,7 @@ fn rollout(state: RolloutState, failed: Vec<u32>) -> Rollout {
 /// Returns a cluster with these rollouts, and the verdicts that the leader stores with them.
 fn judged(rollouts: Rollouts) -> ClusterView {
     let stopped = rollouts.iter().filter_map(|(service, (rollout, _))| {
-        Some((smr_keyspace::service_object(service.clone()), rollout.stopped_as()?.into()))
+        Some((service.object(), rollout.stopped_as()?.into()))
     });
     ClusterView { stopped: stopped.collect(), rollouts, ..ClusterView::default() }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use smr_control::{Control, DecryptedObject, RollbackCause};
 use smr_docker_spec::{event::Event, identity::docker_id};
-use smr_keyspace::{HEALTH, MEMBERS, NODE_SETTINGS, OBJECTS, ROLLOUTS, service_object};
+use smr_keyspace::{HEALTH, MEMBERS, NODE_SETTINGS, OBJECTS, ROLLOUTS, };
 use smr_model::{
     DEFAULT_PREFIX, Health, Kind, Member, NodeHealth, NodeRole, Rollout, Spec,
     docker_names::swarm_node_id,
@@ -60,7 +60,7 @@ pub(super) async fn event_for(control: &Control, change: &smr_state::Event) -> O
         object_kind(key.kind)?;
         object_changed(&Versions::read(change, |kv| control.decode(kv).ok())?)
     } else if let Some(service) = row.key(&ROLLOUTS) {
-        let object = control.object(&service_object(service)).await.ok()??;
+        let object = control.object(&service.object()).await.ok()??;
         rollout_changed(&object, &Versions::read(change, |kv| ROLLOUTS.decode(kv).ok())?)
     } else if let Some(id) = row.key(&HEALTH) {
         let health = Versions::read(change, |kv| HEALTH.decode(kv).ok())?;

@@ -142,7 +142,7 @@ impl Cluster {
     }
 
     fn assignment(&self, key: &ReplicaKey) -> &Assignment {
-        let object = &self.controller.objects[&(key.group.clone(), key.name.clone())];
+        let object = &self.controller.objects[&key.service()];
         &object.assignments[&key.index].0
     }
 

@@ -1,6 +1,6 @@
 //! Carries out a release: opens its gates, swaps orphans for their successors, and judges it.
 
-use smr_model::{Gate, Kind, ObjectKey, Orphan, Release, ReleaseState, ReleaseStatus};
+use smr_model::{ServiceKey, Gate, Kind, ObjectKey, Orphan, Release, ReleaseState, ReleaseStatus};
 
 /// Why the new generation of a service does not start.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,7 +116,7 @@ impl Progress<'_> {
     }
 
     /// Returns the services that must not start their current generation, by group and name.
-    pub(super) fn holds(&self) -> Vec<((String, String), Hold)> {
+    pub(super) fn holds(&self) -> Vec<(ServiceKey, Hold)> {
         let steps = self.steps_hold();
         let mut holds = Vec::new();
 

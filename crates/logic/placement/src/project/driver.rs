@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use smr_keyspace::Row;
-use smr_model::{
+use smr_model::{ServiceKey, 
     Assignment, ObjectKey, Reason, ReasonCode, Release, ReleaseState, ReplicaKey, ReplicaState,
     Spec,
 };
@@ -11,7 +11,7 @@ use smr_state::Revision;
 
 use super::advance::{Hold, Progress, ServiceFacts};
 use crate::{
-    AssignmentBatch, Controller, GenerationCause, GroupName, controller::Scope, object::Object,
+    AssignmentBatch, Controller, GenerationCause,  controller::Scope, object::Object,
 };
 
 impl Controller {
@@ -27,11 +27,11 @@ impl Controller {
     }
 
     /// Notes that a change of a service may advance a release.
-    pub(crate) fn mark_release_of(&mut self, service: &GroupName) {
+    pub(crate) fn mark_release_of(&mut self, service: &ServiceKey) {
         // An orphan is in another group than its release if the project was renamed.
         let holder = self.holds.get(service).map(|(group, _)| group);
 
-        for group in holder.into_iter().chain([&service.0]) {
+        for group in holder.into_iter().chain([&service.group]) {
             let is_active = self.releases.get(group).is_some_and(|(release, _)| {
                 release.is_pending() || release.status.state != ReleaseState::Ready
             });
@@ -41,12 +41,12 @@ impl Controller {
         }
     }
 
-    pub(crate) fn hold_of(&self, service: &GroupName) -> Option<&Hold> {
+    pub(crate) fn hold_of(&self, service: &ServiceKey) -> Option<&Hold> {
         self.holds.get(service).map(|(_, hold)| hold)
     }
 
     /// Returns whether a service must have no replica on any node.
-    pub(crate) fn is_withheld(&self, service: &GroupName) -> bool {
+    pub(crate) fn is_withheld(&self, service: &ServiceKey) -> bool {
         match self.hold_of(service) {
             None => false,
             Some(Hold::Withdrawn(_) | Hold::Displaced) => true,
@@ -61,8 +61,8 @@ impl Controller {
 
     /// Takes the replicas of a withheld service off their nodes. Deleting the assignments would not
     /// do: a node keeps a running container that the leader has not assigned yet.
-    pub(crate) fn withhold(&mut self, service: &GroupName, batch: &mut AssignmentBatch) {
-        self.scheduler.remove_workload(&service.0, &service.1);
+    pub(crate) fn withhold(&mut self, service: &ServiceKey, batch: &mut AssignmentBatch) {
+        self.scheduler.remove_workload(&service.group, &service.name);
         self.searching.remove(service);
         self.objects_creating_volumes.remove(service);
 
@@ -75,7 +75,7 @@ impl Controller {
         // An orphan returns as it was. Any other service starts anew, with its current generation.
         let is_orphan = *hold == Hold::Displaced;
         if let Some((_, revision)) = object.rollout.as_ref().filter(|_| !is_orphan) {
-            batch.delete_rollout(&service.0, &service.1, *revision);
+            batch.delete_rollout(&service.group, &service.name, *revision);
         }
 
         for (index, (before, revision)) in object.own_assignments() {
@@ -87,7 +87,7 @@ impl Controller {
                 ..before.clone()
             };
             if after != *before {
-                batch.put(&ReplicaKey::new(&service.0, &service.1, *index), &after, *revision);
+                batch.put(&ReplicaKey::new(&service.group, &service.name, *index), &after, *revision);
             }
         }
     }
@@ -131,13 +131,13 @@ impl Controller {
     ) -> Option<T> {
         let (release, _) = self.releases.get(group)?;
         let facts = |group: &str, name: &str| {
-            self.facts(self.objects.get(&(group.to_owned(), name.to_owned()))?)
+            self.facts(self.objects.get(&ServiceKey::new(group, name))?)
         };
         let claim = |name: &str, orphan: &ObjectKey| {
-            self.claim(&(group.to_owned(), name.to_owned()), orphan)
+            self.claim(&ServiceKey::new(group, name), orphan)
         };
         let relies_on = |name: &str, other: &ObjectKey| {
-            self.relies_on(&(group.to_owned(), name.to_owned()), other)
+            self.relies_on(&ServiceKey::new(group, name), other)
         };
         Some(read(&Progress {
             group,
@@ -180,7 +180,7 @@ impl Controller {
         let lacks_node = statuses().any(|(assignment, _)| assignment.node.is_none());
 
         let meta = &current.definition.meta;
-        let is_monitored = self.monitored.contains_key(&(meta.group.clone(), meta.name.clone()));
+        let is_monitored = self.monitored.contains_key(&ServiceKey::new(&meta.group, &meta.name));
 
         Some(ServiceFacts {
             is_settled: object.verdict.status.state.is_up() && !is_monitored,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use smr_model::{
+use smr_model::{ServiceKey, 
     Assignment, Definition, ObjectKey, Orphan, ReasonCode, ReleaseState, ReleaseStatus,
     ReplicaState,
 };
@@ -17,7 +17,7 @@ use super::{
     plan::{collide, spec},
 };
 use crate::{
-    Controller, GenerationCause, GroupName,
+    Controller, GenerationCause, 
     controller::Scope,
     object::{CurrentGeneration, Object},
     rollout::after,
@@ -25,11 +25,11 @@ use crate::{
 
 impl Controller {
     fn orphan(&self, key: &ObjectKey) -> Option<&Object> {
-        self.objects.get(&(key.group.clone(), key.name.clone()))
+        self.objects.get(&key.service())
     }
 
     /// Returns the orphans that have stopped for a service.
-    fn displaced_by(&self, (group, name): &GroupName) -> impl Iterator<Item = &Orphan> {
+    fn displaced_by(&self, ServiceKey { group, name }: &ServiceKey) -> impl Iterator<Item = &Orphan> {
         let orphans = self.releases.get(group).into_iter().flat_map(|(it, _)| &it.orphans);
         orphans.filter(move |orphan| orphan.is_displaced && orphan.successors.contains(name))
     }
@@ -39,7 +39,7 @@ impl Controller {
         orphan.is_some_and(|orphan| collide(&orphan.definition, other, &self.volumes.objects))
     }
 
-    pub(super) fn claim(&self, service: &GroupName, orphan: &ObjectKey) -> Claim {
+    pub(super) fn claim(&self, service: &ServiceKey, orphan: &ObjectKey) -> Claim {
         let Some(object) = self.objects.get(service) else { return Claim::default() };
 
         let placed = object.assignments.values().filter(|(it, _)| it.node.is_some());
@@ -60,7 +60,7 @@ impl Controller {
     }
 
     /// Returns whether the last generation of a service that has succeeded depends on another service.
-    pub(super) fn relies_on(&self, service: &GroupName, other: &ObjectKey) -> bool {
+    pub(super) fn relies_on(&self, service: &ServiceKey, other: &ObjectKey) -> bool {
         let definition = self.objects.get(service).and_then(Object::last_ready_definition);
         let mut dependencies =
             definition.and_then(spec).into_iter().flat_map(|it| &it.dependencies);
@@ -69,7 +69,7 @@ impl Controller {
     }
 
     /// Returns whether an orphan is kept away by a generation that has yet to succeed.
-    pub(crate) fn is_taking_over(&self, service: &GroupName) -> bool {
+    pub(crate) fn is_taking_over(&self, service: &ServiceKey) -> bool {
         let Some(object) = self.objects.get(service) else { return false };
         if object.current().is_none_or(|it| it.cause == GenerationCause::Rollback) {
             return false;
@@ -89,8 +89,8 @@ impl Controller {
     }
 
     /// Returns the verdict on a takeover that a rollback could undo. A new service is withdrawn instead.
-    pub(crate) fn undoable_takeover(&self, service: &GroupName) -> Option<ReleaseStatus> {
-        let (group, name) = service;
+    pub(crate) fn undoable_takeover(&self, service: &ServiceKey) -> Option<ReleaseStatus> {
+        let ServiceKey { group, name } = service;
         let (release, _) = self.releases.get(group)?;
         let verdict = &self.objects.get(service)?.verdict;
 
@@ -112,14 +112,14 @@ impl Controller {
         let names: Vec<String> = shared.flat_map(|orphan| orphan.successors.clone()).collect();
 
         for name in names {
-            self.mark((group.to_owned(), name), Scope::Rollout);
+            self.mark(ServiceKey::new(group, name), Scope::Rollout);
         }
     }
 
     /// Returns the verdict on a successor that is not ready, and its deadline if that is still to come.
     pub(crate) fn judge_takeover(
         &self,
-        name: &GroupName,
+        name: &ServiceKey,
         object: &Object,
         current: &CurrentGeneration,
         now: Timestamp,
@@ -154,7 +154,7 @@ impl Controller {
 
     /// Returns whether a node with an orphan's data has been down since `time`. That keeps the
     /// orphan from running as well, so it says nothing against its successor.
-    fn was_data_away(&self, successor: &GroupName, time: Timestamp) -> bool {
+    fn was_data_away(&self, successor: &ServiceKey, time: Timestamp) -> bool {
         let orphans = self.displaced_by(successor).filter_map(|orphan| self.orphan(&orphan.key));
         let locations = orphans.flat_map(|orphan| orphan.locations.values());
 

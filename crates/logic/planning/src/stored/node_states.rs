@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use smr_keyspace::{STOPS, service_object};
+use smr_keyspace::{STOPS, };
 use smr_model::{
     Health, ObjectKey, Reason, ReasonCode, ReplicaKey, ReplicaStatus, StoppedReplicas,
 };
@@ -25,7 +25,7 @@ impl Planner<'_> {
         let down = self.node_health()?.into_iter().filter(|(_, it)| it.state == Health::Down);
         let down = down.map(|(id, it)| (id, it.message)).collect();
         let stops = self.scan(STOPS.query())?.kvs;
-        let stops = STOPS.readable(&stops).map(|(key, it, _)| (service_object(key), it)).collect();
+        let stops = STOPS.readable(&stops).map(|(key, it, _)| (key.object(), it)).collect();
         Ok(NodeStates { names: self.node_names()?, down, stops })
     }
 
