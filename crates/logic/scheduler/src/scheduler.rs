@@ -5,6 +5,7 @@ mod explain;
 mod failing_nodes;
 mod image_platforms;
 mod load_index;
+mod next_command;
 mod nodes;
 mod rebalance;
 mod replaced;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_model::{Availability, Reason, ReasonCode, shell_word, spec::Reschedule};
+use smr_model::{Availability, Reason, ReasonCode, spec::Reschedule};
 
 use super::{
     Scheduler,
@@ -325,8 +325,9 @@ impl Scheduler {
         }
 
         let why = words(&self.nodes, entry, None).describe(refusal).message;
-        let way_out = self.suggest_move(view, entry, item, node);
-        let way_out = way_out.as_deref().unwrap_or("no other node fits");
+        let way_out = self.suggest_move(view, entry, item, node).unwrap_or_else(|| {
+            format!("no other node fits{}", self.next_step(entry, item, &[(node, refusal)]))
+        });
         let text = format!("node {} no longer fits: it {why}; {way_out}", self.name(node));
 
         let is_excluded = refusal.is_by_rule(&entry.workload.rules);
@@ -343,18 +344,13 @@ impl Scheduler {
         node: u32,
     ) -> Option<String> {
         let data = item.data_on.filter(|data| *data == self.nodes.id(node))?;
-        let lacks_only_data = |other: &u32| {
-            view.refusals(&self.nodes, entry, item, *other, false) == [Refusal::DataElsewhere(data)]
-        };
-        let target = self.nodes.info(self.nodes.members().find(lacks_only_data)?)?;
+        let refusal = Refusal::DataElsewhere(data);
+        let lacks_only_data =
+            |other: &u32| view.refusals(&self.nodes, entry, item, *other, false) == [refusal];
+        let target = self.nodes.members().find(lacks_only_data)?;
 
-        let key = entry.key(item);
-        Some(format!(
-            "its data is there, and `smrctl volume move {}/{} {}` moves both",
-            key.group,
-            key.generated_name(),
-            shell_word(&target.name)
-        ))
+        let command = self.next_command(&entry.workload.rules, &entry.key(item), target, refusal);
+        Some(format!("its data is there, and `{command}` moves both"))
     }
 
     /// Places an object's queued replicas and returns whether any was placed.
@@ -382,7 +378,7 @@ impl Scheduler {
 
         // Replicas of one object are rejected for the same reasons until one is placed, so cache
         // the message.
-        let mut last_refusal: Option<(Option<u64>, String)> = None;
+        let mut last_refusal: Option<String> = None;
         let mut placed = false;
         for position in positions {
             let replica = (at, position);
@@ -399,12 +395,12 @@ impl Scheduler {
 
             let rules = &entry.workload.rules;
             let item = self.pin_to_creator(item);
-            let (item, data_on) = (&*item, item.data_on);
-            let cacheable =
-                item.held.is_none() && item.image_platforms.is_none() && !rules.is_global();
-            if let Some((_, text)) =
-                last_refusal.as_ref().filter(|(data, _)| cacheable && *data == data_on)
-            {
+            let item = &*item;
+            let cacheable = item.held.is_none()
+                && item.data_on.is_none()
+                && item.image_platforms.is_none()
+                && !rules.is_global();
+            if let Some(text) = last_refusal.as_ref().filter(|_| cacheable) {
                 if may_stay {
                     continue;
                 }
@@ -440,9 +436,9 @@ impl Scheduler {
                     placed = true;
                 }
                 None => {
-                    let text = self.why_no_node(&view, entry, item);
+                    let text = self.why_pending(&view, entry, item);
                     if cacheable {
-                        last_refusal = Some((data_on, text.clone()));
+                        last_refusal = Some(text.clone());
                     }
                     if !may_stay {
                         self.record_decision(
@@ -513,7 +509,7 @@ impl Scheduler {
                 }
                 None if stays => self.misplaced(&view, entry, &item, node),
                 None => {
-                    let text = self.why_no_node(&view, entry, &item);
+                    let text = self.why_pending(&view, entry, &item);
                     Decision::Pending(Reason::new(ReasonCode::Unschedulable, text))
                 }
             };

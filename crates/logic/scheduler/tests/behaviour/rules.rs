@@ -472,6 +472,30 @@ fn a_replica_that_its_data_keeps_on_an_excluded_node_names_the_move() {
 }
 
 #[test]
+fn a_pending_replica_names_the_command_for_the_node_that_comes_closest() {
+    let next = |nodes: Vec<Node>, data_on: Option<u64>| {
+        let replica = Replica { node: None, data_on, ..on(1, 1) };
+        let web = object("web", &placed(1, |_| {})).with_replicas(vec![replica]);
+        let mut scheduler = Scheduler::from_cluster(&cluster(nodes, vec![web]));
+        scheduler.settle(now());
+
+        let decision = scheduler.decision(&key("web", 1)).unwrap();
+        decision.reason().unwrap().message.split_once("; next: ").unwrap().1.to_owned()
+    };
+    let cordoned = |id| Node { availability: smr_model::Availability::Pause, ..node(id) };
+
+    assert_eq!(next(vec![cordoned(1), cordoned(2)], None), "`smrctl node uncordon n1`");
+    assert_eq!(
+        next(vec![cordoned(1), node(2)], Some(1)),
+        "`smrctl volume move shop/shop-web-1 n2`"
+    );
+    assert_eq!(
+        next(vec![node(1), node(2)], Some(3)),
+        "`smrctl volume forget shop/shop-web-1  # starts it without its data`"
+    );
+}
+
+#[test]
 fn rules_that_no_node_satisfies_stop_nothing() {
     let spec = placed(1, |it| it.constraints = vec!["node.labels.disk==ssd".to_owned()]);
     let changed = Replica { changed: true, ..on(1, 1) };
@@ -479,8 +503,8 @@ fn rules_that_no_node_satisfies_stop_nothing() {
     let mut scheduler = Scheduler::from_cluster(&cluster(vec![node(1), node(2)], vec![web]));
     scheduler.settle(now());
     let decision = scheduler.decision(&key("web", 1)).cloned().unwrap();
-    let why =
-        "node `n1` no longer fits: it does not match `node.labels.disk==ssd`; no other node fits";
+    let why = "node `n1` no longer fits: it does not match `node.labels.disk==ssd`; no other node fits; \
+        next: `smrctl node inspect n1`";
     assert_eq!((decision.node(), decision.reason().unwrap().message.as_str()), (Some(1), why));
     // A new leader learns this from the assignment.
     let misplaced = Replica { misplaced: true, ..on(1, 1) };
@@ -533,7 +557,7 @@ fn every_node_is_explained() {
     assert_eq!(
         text(2),
         "containers/shop/shop-web-2: strategy binpack; 3 nodes: 1 is drained, \
-         1 does not match `node.cpus>2`, 1 lacks memory (need 6 GiB, free 2 GiB)\n  \
+         1 does not match `node.cpus>2`, 1 lacks memory (need 6 GiB, free 2 GiB); next: `smrctl node inspect n1`\n  \
            n1 (1): lacks memory (need 6 GiB, free 2 GiB)\n  \
            n2 (2): does not match `node.cpus>2`; lacks memory (need 6 GiB, free 1 GiB)\n  \
            n3 (3): is drained"

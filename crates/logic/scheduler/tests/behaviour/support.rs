@@ -91,7 +91,9 @@ pub(crate) fn shown(cluster: &Cluster) -> String {
     let placement = schedule(cluster);
     let words = placement.decisions.iter().map(|(key, decision)| {
         let node = decision.node().map(|node| format!(" {node}")).unwrap_or_default();
-        let why = decision.reason().map(|it| format!(" ({})", it.message)).unwrap_or_default();
+        // The commands have their own test.
+        let why = decision.reason().and_then(|it| it.message.split("; next: ").next());
+        let why = why.map(|it| format!(" ({it})")).unwrap_or_default();
         format!("{}-{}{node}{why}", key.name, key.index)
     });
     words.collect::<Vec<_>>().join(", ")
