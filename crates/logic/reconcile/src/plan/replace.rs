@@ -21,8 +21,9 @@ use crate::{
 
 /// Name suffix of a previous container.
 pub const PREVIOUS_SUFFIX: &str = ".previous";
-const PREVIOUS_SERVES_MESSAGE: &str =
-    "the previous container keeps running until the new one is ready";
+const START_FIRST_MESSAGE: &str = "the previous container keeps running until the new one is ready";
+const STOP_FIRST_MESSAGE: &str = "the previous container keeps running for now, but stops before the new one \
+    starts (`stop-first`, as written or because the two could not run side by side)";
 
 /// Returns whether this is the name of a previous container.
 pub fn is_previous(name: &str) -> bool {
@@ -300,18 +301,25 @@ impl Planner<'_> {
             && (starts_first || !is_stopping)
             && !replica.status.ready
             && replica.engine_down.is_none();
+
+        let stops_first =
+            replica.wanted.as_ref().is_some_and(|it| it.order == UpdateOrder::StopFirst);
+        let message = if stops_first { STOP_FIRST_MESSAGE } else { START_FIRST_MESSAGE };
         let reason = &mut replica.status.reason;
         match reason {
-            None if is_serving => {
-                *reason = Some(Reason::new(ReasonCode::PreviousServes, PREVIOUS_SERVES_MESSAGE))
-            }
+            None if is_serving => *reason = Some(Reason::new(ReasonCode::PreviousServes, message)),
             Some(it) if it.code == ReasonCode::PreviousServes && !is_serving => *reason = None,
-            Some(it) if it.code == ReasonCode::PreviousServes => {}
+            Some(it) if it.code == ReasonCode::PreviousServes => {
+                message.clone_into(&mut it.message)
+            }
             Some(reason) => {
-                // A reason outlasts the plan that set it, so it may have the remark already.
-                let remark = format!("; {PREVIOUS_SERVES_MESSAGE}");
-                let cause = reason.message.trim_end_matches(&remark);
-                reason.message = [cause, if is_serving { &remark } else { "" }].concat();
+                // A reason outlasts the plan that set it, so it may have a remark already.
+                let cause = [START_FIRST_MESSAGE, STOP_FIRST_MESSAGE]
+                    .iter()
+                    .find_map(|remark| reason.message.strip_suffix(*remark)?.strip_suffix("; "))
+                    .unwrap_or(&reason.message);
+                reason.message =
+                    if is_serving { format!("{cause}; {message}") } else { cause.to_owned() };
             }
             None => {}
         }

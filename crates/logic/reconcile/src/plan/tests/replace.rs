@@ -170,6 +170,17 @@ fn a_crash_of_smr_at_any_point_leaves_no_gap_and_converges() {
 }
 
 #[test]
+fn a_stop_first_update_does_not_promise_that_the_previous_container_stays() {
+    let mut story = Story::changed();
+    story.replica.wanted =
+        Some(DesiredReplica { order: UpdateOrder::StopFirst, ..wanted(rendered("b")) });
+
+    story.plan();
+    let reason = story.replica.status.reason.as_ref().unwrap();
+    assert!(reason.message.contains("stops before the new one starts"), "{reason:?}");
+}
+
+#[test]
 fn when_the_new_container_fails_the_previous_one_serves_and_is_reported() {
     let mut story = Story::changed();
     assert!(story.step() && story.step());
