@@ -440,7 +440,12 @@ async fn serve(
         let task = stopped.clone().run_until_cancelled_owned(task);
         tasks.push(tokio::spawn(async move { task.await.unwrap_or_default() }));
     };
-    spawn(troubles::report(&control, &peer_network.peers, &workloads));
+    let own = Arc::clone(&identity);
+    let others =
+        smr_runtime::OtherNodes::new(control.clone(), peer_network.peers.clone(), move || {
+            own.credentials()
+        });
+    spawn(troubles::report(&control, &peer_network.peers, others, &workloads));
     spawn(Box::pin(take_overs.clone().watch_leases()));
 
     let (own, peers) = (Arc::clone(&identity), peer_network.peers.clone());
@@ -452,6 +457,8 @@ async fn serve(
         spawn(Box::pin(crate::local_data::keep_saved(control.clone(), config.clone())));
         spawn(Box::pin(take_overs.resume()));
         spawn(Box::pin(key_rotation::follow(control.clone(), peers.clone())));
+        let alerting = controllers.alerting.clone();
+        spawn(Box::pin(async move { alerting.notify_while_unwritable().await }));
         spawn(Box::pin(async move { controllers.alerting.notify_without_leader(peers).await }));
     }
 

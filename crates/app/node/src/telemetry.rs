@@ -89,7 +89,12 @@ fn write_problem_metrics(control: &Control, runtime: &Runtime, text: &mut String
     }
     for problem in problems {
         // The name of a problem can contain a path.
-        let object = problem.object.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        let object = problem
+            .object
+            .to_string()
+            .replace('\\', "\\\\")
+            .replace('"', "\\\"")
+            .replace('\n', "\\n");
         let _ = writeln!(text, "smr_problem{{object=\"{object}\",state=\"{}\"}} 1", problem.state);
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::stored_receivers::{put_receiver, receiver_specs};
 use crate::{
-    condition::ClusterView,
+    condition::{ClusterView, WriteFault},
     deliver::deliver,
     message::Message,
     receivers::{self, Entry},
@@ -33,6 +33,8 @@ pub struct Alerting {
     pub(crate) config: Arc<Alerts>,
     /// Since when this node has had no leader.
     pub(crate) leaderless_since: watch::Sender<Option<Timestamp>>,
+    /// Why this node, which leads, accepts no writes.
+    pub(crate) write_fault: watch::Sender<Option<WriteFault>>,
     /// The results of test messages, which tell the controller whether a receiver works.
     pub(crate) tests: broadcast::Sender<AlertTest>,
 }
@@ -44,6 +46,7 @@ impl Alerting {
             control: control.with_stale_reads(true),
             config: Arc::new(config),
             leaderless_since: watch::Sender::default(),
+            write_fault: watch::Sender::default(),
             tests: broadcast::Sender::new(4),
         }
     }
@@ -54,10 +57,15 @@ impl Alerting {
         let now = Timestamp::now();
         let mut stored = self.control.events().stored_alerts()?;
         stored.items.retain(|alert| alert.ended.is_none());
+        // The present state decides what is a problem, not the leader's last look at it.
+        for alert in &mut stored.items {
+            alert.recovering = false;
+        }
 
         let mut view = ClusterView {
             receivers: stored.receivers,
             leaderless_since: *self.leaderless_since.borrow(),
+            write_fault: self.write_fault.borrow().clone(),
             ..ClusterView::default()
         };
         view.read_certificates(&self.control, now).await?;

@@ -4,13 +4,16 @@
 //! own, and is named by that of its cause.
 
 mod certificates;
+mod existence;
 mod jobs;
 mod links;
+mod lost_routes;
 mod nodes;
 mod releases;
 mod replicas;
 mod repositories;
 mod routes;
+mod store;
 mod take_overs;
 mod workers;
 
@@ -19,20 +22,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use smr_control::{Rollouts, StoredHazard};
 use smr_model::{
-    Kind, NodeTroubles, ObjectKey, ReleaseStatus, ReplicaKey, ReplicaState, ReplicaStatus,
+    Kind, NodeTroubles, ObjectKey, ProblemSubject, ReleaseStatus, ReplicaKey, ReplicaStatus,
+    ServiceKey,
 };
 use smr_operations::DataProblem;
 use smr_wire::{
     Alert, AlertReceiver, AuthorityInfo, CertificateInfo, GitopsView, NodeView, RouteCertificate,
 };
 
+pub(crate) use self::store::{WriteFault, WriteFaultCause};
+
 /// How long something may wait before it is listed as a problem.
 const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
-
-/// The kinds of alerts that resolve without a quiet period, because their advice is then wrong or
-/// could harm data. Their subjects never count as removed.
-const RESOLVED_AT_ONCE: [&str; 6] =
-    ["data/", "guard/", "release/", "receiver/", "trust/", "unsafe/"];
 
 /// The cluster state that conditions are derived from.
 #[derive(Debug, Default)]
@@ -61,6 +62,8 @@ pub(crate) struct ClusterView {
     pub(crate) exposures: Vec<smr_cluster_admin::Exposure>,
     /// Since when this node has had no leader.
     pub(crate) leaderless_since: Option<Timestamp>,
+    /// Why this node, which leads, accepts no writes.
+    pub(crate) write_fault: Option<WriteFault>,
 }
 
 /// How soon a condition counts.
@@ -86,8 +89,8 @@ pub(crate) struct Condition {
     /// The command that prints the cause.
     pub(crate) help: String,
     pub(crate) since: Timestamp,
-    /// The services that it affects, as `GROUP/NAME`.
-    pub(crate) services: BTreeSet<String>,
+    /// The services that it affects.
+    pub(crate) services: BTreeSet<ServiceKey>,
     /// The replicas that it keeps from working.
     pub(crate) replicas: BTreeSet<ReplicaKey>,
     /// Whether it can make the routes of `services` fail although their replicas work.
@@ -119,8 +122,8 @@ impl Condition {
         Self { node: node.to_owned(), ..self }
     }
 
-    fn of_service(mut self, group: &str, name: &str) -> Self {
-        self.services.insert(format!("{group}/{name}"));
+    fn of_service(mut self, service: ServiceKey) -> Self {
+        self.services.insert(service);
         self
     }
 
@@ -133,14 +136,14 @@ impl Condition {
     }
 
     fn add_replica(&mut self, replica: &ReplicaKey) {
-        self.services.insert(service_of(replica));
+        self.services.insert(replica.service());
         self.replicas.insert(replica.clone());
     }
 
     /// Returns the alert for this condition, which nobody has been notified of.
-    pub(crate) fn to_alert(&self, object: &str, now: Timestamp) -> Alert {
+    pub(crate) fn to_alert(&self, object: &ProblemSubject, now: Timestamp) -> Alert {
         Alert {
-            object: object.to_owned(),
+            object: object.clone(),
             node: self.node.clone(),
             state: self.state.clone(),
             reason: self.reason.clone(),
@@ -150,6 +153,7 @@ impl Condition {
             services: Vec::new(),
             replicas: Vec::new(),
             since: self.since.min(now),
+            recovering: false,
             ended: None,
             removed: false,
             changed_at: now,
@@ -159,27 +163,27 @@ impl Condition {
     }
 }
 
-/// Conditions by the name of the affected object.
-pub(crate) type Conditions = BTreeMap<String, Condition>;
+/// Conditions by their subjects.
+pub(crate) type Conditions = BTreeMap<ProblemSubject, Condition>;
 
 /// The result of one evaluation of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Evaluation {
     pub(crate) conditions: Conditions,
     /// Objects that have no condition and have yet to prove healthy. Their alerts neither fire nor resolve.
-    pub(crate) unsettled: BTreeSet<String>,
+    pub(crate) unsettled: BTreeSet<ProblemSubject>,
     /// Objects whose problem is part of another one. Their alerts neither fire nor resolve.
-    pub(crate) covered: BTreeSet<String>,
+    pub(crate) covered: BTreeSet<ProblemSubject>,
     /// Objects that have an alert and no longer exist.
-    pub(crate) removed: BTreeSet<String>,
+    pub(crate) removed: BTreeSet<ProblemSubject>,
     /// Objects whose alerts resolve as soon as they are healthy.
-    pub(crate) resolved_at_once: BTreeSet<String>,
+    pub(crate) resolved_at_once: BTreeSet<ProblemSubject>,
     /// When the result changes although the state does not.
     pub(crate) expires_at: Option<Timestamp>,
 }
 
 impl Evaluation {
-    pub(crate) fn is_healthy(&self, object: &str) -> bool {
+    pub(crate) fn is_healthy(&self, object: &ProblemSubject) -> bool {
         !self.conditions.contains_key(object)
             && !self.unsettled.contains(object)
             && !self.covered.contains(object)
@@ -219,15 +223,15 @@ impl ClusterView {
     }
 
     /// Evaluates all conditions. `active` holds the objects that have an alert.
-    pub(crate) fn evaluate(&self, active: &BTreeSet<String>, now: Timestamp) -> Evaluation {
-        let (resolved_at_once, others) = active
-            .iter()
-            .cloned()
-            .partition(|object| RESOLVED_AT_ONCE.iter().any(|kind| object.starts_with(kind)));
-        let mut evaluation =
-            Evaluation { removed: self.removed(others), resolved_at_once, ..Evaluation::default() };
+    pub(crate) fn evaluate(&self, active: &BTreeSet<ProblemSubject>, now: Timestamp) -> Evaluation {
+        let mut evaluation = Evaluation {
+            removed: self.removed(active),
+            resolved_at_once: active.iter().filter(|it| it.resolves_at_once()).cloned().collect(),
+            ..Evaluation::default()
+        };
 
         evaluation.conditions.extend(self.leaderless_since.map(leaderless_condition));
+        evaluation.conditions.extend(self.write_fault.as_ref().map(WriteFault::condition));
         evaluation
             .conditions
             .extend(self.receivers.iter().filter_map(|it| receiver_condition(it, now)));
@@ -247,81 +251,52 @@ impl ClusterView {
         self.evaluate_releases(&mut evaluation, now);
         self.evaluate_replicas(&mut evaluation, active, now);
         self.evaluate_routes(&mut evaluation, now);
+        self.evaluate_lost_routes(&mut evaluation, active, now);
         evaluation
-    }
-
-    /// Returns those of `objects` that no longer exist.
-    fn removed(&self, mut objects: BTreeSet<String>) -> BTreeSet<String> {
-        // A rollout's record is also deleted when it has nothing left to do, so it counts as
-        // existing while its replicas do.
-        let replicas = self.replicas.iter().filter(|it| it.state != ReplicaState::Delete);
-        let of_replicas = replicas.flat_map(|ReplicaStatus { key, .. }| {
-            [
-                key.to_string(),
-                releases::rollout_name(&key.group, &key.name),
-                routes::alert_name(&service_of(key)),
-            ]
-        });
-        let of_nodes = self.nodes.iter().flat_map(|node| {
-            ["node", "disk", "certificate", "link", "connection", "lag", "port"]
-                .map(|kind| format!("{kind}/{}", node.status.name))
-        });
-        let mut existing = of_replicas
-            .chain(of_nodes)
-            .chain(self.rollouts.keys().map(|(group, name)| releases::rollout_name(group, name)))
-            .chain(self.gitops.iter().map(|view| view.key.to_string()))
-            .chain(self.routes.keys().map(|host| certificates::route_alert_name(host)))
-            .chain(self.jobs.iter().map(jobs::alert_name))
-            .chain([certificates::CA_ALERT.to_owned()]);
-
-        while !objects.is_empty()
-            && let Some(object) = existing.next()
-        {
-            objects.remove(&object);
-        }
-        objects
     }
 }
 
 /// Returns the condition of a cluster in which this node has had no leader since then.
-pub(crate) fn leaderless_condition(since: Timestamp) -> (String, Condition) {
+pub(crate) fn leaderless_condition(since: Timestamp) -> (ProblemSubject, Condition) {
     let reason = "the cluster has no leader, or this node cannot reach it: containers keep running, but nothing \
         can be changed and no replica of a lost node is replaced";
     let condition = Condition::new("no quorum", reason, "smrctl cluster status --stale", since);
-    ("cluster".to_owned(), Condition { urgency: Urgency::MayPass, ..condition })
+    (ProblemSubject::Cluster, Condition { urgency: Urgency::MayPass, ..condition })
 }
 
-fn receiver_condition(receiver: &AlertReceiver, now: Timestamp) -> Option<(String, Condition)> {
+fn receiver_condition(
+    receiver: &AlertReceiver,
+    now: Timestamp,
+) -> Option<(ProblemSubject, Condition)> {
     let reason = format!("the alert receiver does not work: {}", receiver.error.as_ref()?);
     let since = receiver.failing_since.unwrap_or(now);
 
     let condition = Condition::new("failing", reason, "smrctl alerts test", since).warning_if(true);
     Some((
-        format!("receiver/{}", receiver.name),
+        ProblemSubject::Receiver(receiver.name.clone()),
         Condition { urgency: Urgency::MayPass, ..condition },
     ))
 }
 
-fn data_condition(problem: &DataProblem) -> (String, Condition) {
+fn data_condition(problem: &DataProblem) -> (ProblemSubject, Condition) {
     let DataProblem { replicas, node, source, state, since, reason, .. } = problem;
-    let ReplicaKey { group, name, .. } = &replicas[0];
+    let service = replicas[0].service();
 
     let condition = Condition::new(state, &reason.message, "smrctl volume ls", *since);
-    let object = format!("data/{group}/{name}/{node}/{}", source.trim_start_matches('/'));
-    (object, condition.on(node).of_service(group, name))
+    let part = source.trim_start_matches('/').to_owned();
+    let object = ProblemSubject::Data { service: service.clone(), node: node.clone(), part };
+    (object, condition.on(node).of_service(service))
 }
 
-fn hazard_condition(StoredHazard { key, since, hazard }: &StoredHazard) -> (String, Condition) {
+fn hazard_condition(
+    StoredHazard { key, since, hazard }: &StoredHazard,
+) -> (ProblemSubject, Condition) {
     let reason = format!("{}: {}; {}", hazard.path, hazard.message, hazard.hint);
     let condition = Condition::new("unsafe", reason, format!("smrctl get {}", key.short()), *since);
 
-    let condition = condition.warning_if(true).of_service(&key.group, &key.name);
-    (format!("unsafe/{}", key.short()), condition)
-}
-
-/// Returns `GROUP/NAME`.
-fn service_of(replica: &ReplicaKey) -> String {
-    format!("{}/{}", replica.group, replica.name)
+    let condition = condition.warning_if(true).of_service(key.service());
+    // The name has no prefix.
+    (ProblemSubject::Unsafe(ObjectKey::new(key.kind, &key.group, &key.name)), condition)
 }
 
 /// Returns the shortest argument by which commands know a service or a replica.

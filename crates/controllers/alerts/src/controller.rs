@@ -169,8 +169,8 @@ impl Driver {
         let unstored = self.notifier.alerts.unsaved_changes().into_iter();
         let mut ops: Vec<Op> = unstored
             .map(|(object, alert)| match alert {
-                Some(alert) => ALERTS.key(object).put(alert),
-                None => ALERTS.key(object).delete(),
+                Some(alert) => ALERTS.key(object.to_string().as_str()).put(alert),
+                None => ALERTS.key(object.to_string().as_str()).delete(),
             })
             .collect();
         let receivers = self.notifier.statuses();

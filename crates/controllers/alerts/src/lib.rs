@@ -6,7 +6,8 @@
 //!
 //! On the leader, `controller.rs` watches the keyspace, `state.rs` fires and resolves alerts, and
 //! `notifier.rs` sends them: `message.rs` and `webhook.rs` format a message, and `deliver.rs` and
-//! `mail.rs` deliver it. Without a leader, `leaderless.rs` notifies the receivers of that.
+//! `mail.rs` deliver it. Without a leader, or with one that cannot write, `unstored.rs` notifies the
+//! receivers of that.
 //!
 //! Listing alerts is in `smr-control`, and leadership in `smr-leader`.
 //!
@@ -23,7 +24,6 @@ mod alerting;
 mod condition;
 mod controller;
 mod deliver;
-mod leaderless;
 mod mail;
 mod message;
 mod notifier;
@@ -32,8 +32,9 @@ mod receivers;
 mod state;
 mod stored_receivers;
 mod troubles;
+mod unstored;
 mod webhook;
 
 pub use alerting::Alerting;
 pub use stored_receivers::receiver_specs;
-pub use troubles::{Observations, report_troubles};
+pub use troubles::{ControlPortProbe, Observations, report_troubles};

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
+use smr_model::ProblemScope;
 use smr_wire::Alert;
 
 use crate::{condition::format_minute, state::Notifications};
@@ -86,8 +87,9 @@ fn resolution(alert: &Alert) -> &'static str {
 }
 
 fn object_label(alert: &Alert) -> String {
-    let is_named = alert.node.is_empty() || alert.object.ends_with(&format!("/{}", alert.node));
-    if is_named { alert.object.clone() } else { format!("{} on {}", alert.object, alert.node) }
+    let is_named = alert.node.is_empty()
+        || matches!(alert.object.scope(), ProblemScope::Node(_) | ProblemScope::Everything);
+    if is_named { alert.object.to_string() } else { format!("{} on {}", alert.object, alert.node) }
 }
 
 fn write_overflow(text: &mut String, total: usize) {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use jiff::{SignedDuration, Timestamp};
+use smr_model::ProblemSubject;
 use smr_wire::{Alert, LastNotification, NotificationState};
 
 use crate::{
@@ -36,13 +37,13 @@ pub(crate) struct Timing {
 /// The set of all alerts.
 #[derive(Debug, Default)]
 pub(crate) struct AlertState {
-    alerts: BTreeMap<String, Alert>,
+    alerts: BTreeMap<ProblemSubject, Alert>,
     /// When each problem that is not yet an alert was first seen.
-    failing_since: BTreeMap<String, Timestamp>,
+    failing_since: BTreeMap<ProblemSubject, Timestamp>,
     /// When each object with an unresolved alert was first seen healthy.
-    healthy_since: BTreeMap<String, Timestamp>,
+    healthy_since: BTreeMap<ProblemSubject, Timestamp>,
     /// The alerts with unpersisted changes.
-    changed: BTreeSet<String>,
+    changed: BTreeSet<ProblemSubject>,
 }
 
 /// The pending notifications for one receiver.
@@ -75,7 +76,9 @@ impl AlertState {
     pub(crate) fn open(stored: Vec<Alert>) -> Self {
         let mut state = Self::default();
         for mut alert in stored {
-            if alert.object.starts_with("receiver/") && remove_stored_text(&mut alert.reason) {
+            if matches!(alert.object, ProblemSubject::Receiver(_))
+                && remove_stored_text(&mut alert.reason)
+            {
                 state.changed.insert(alert.object.clone());
             }
             state.alerts.insert(alert.object.clone(), alert);
@@ -117,9 +120,14 @@ impl AlertState {
         }
         // Resolve alerts whose object was removed or has been healthy long enough.
         for (object, alert) in &mut self.alerts {
-            if alert.ended.is_some() || !evaluation.is_healthy(object) {
+            let is_recovering = alert.ended.is_none() && evaluation.is_healthy(object);
+            if std::mem::replace(&mut alert.recovering, is_recovering) != is_recovering {
+                self.changed.insert(object.clone());
+            }
+            if !is_recovering {
                 continue;
             }
+
             let since = first_seen(&mut self.healthy_since, object, now);
             let due = saturating_add(since, resolve_delay(alert, timing));
             alert.removed = evaluation.removed.contains(object);
@@ -128,7 +136,7 @@ impl AlertState {
                 continue;
             }
             self.healthy_since.remove(object);
-            (alert.ended, alert.changed_at) = (Some(since), now);
+            (alert.ended, alert.changed_at, alert.recovering) = (Some(since), now, false);
             self.changed.insert(object.clone());
         }
         wake.extend(self.remove_expired(receivers, now));
@@ -136,7 +144,7 @@ impl AlertState {
     }
 
     /// Returns the objects with unresolved alerts.
-    pub(crate) fn active(&self) -> BTreeSet<String> {
+    pub(crate) fn active(&self) -> BTreeSet<ProblemSubject> {
         let active = self.alerts.values().filter(|alert| alert.ended.is_none());
         active.map(|alert| alert.object.clone()).collect()
     }
@@ -198,8 +206,8 @@ impl AlertState {
     }
 
     /// Returns the unpersisted changes: each object with its alert, or `None` for a deletion.
-    pub(crate) fn unsaved_changes(&self) -> Vec<(&str, Option<&Alert>)> {
-        self.changed.iter().map(|object| (object.as_str(), self.alerts.get(object))).collect()
+    pub(crate) fn unsaved_changes(&self) -> Vec<(&ProblemSubject, Option<&Alert>)> {
+        self.changed.iter().map(|object| (object, self.alerts.get(object))).collect()
     }
 
     /// Marks all changes as persisted.
@@ -207,21 +215,21 @@ impl AlertState {
         self.changed.clear();
     }
 
-    fn fire(&mut self, object: &str, condition: &Condition, now: Timestamp) {
+    fn fire(&mut self, object: &ProblemSubject, condition: &Condition, now: Timestamp) {
         let mut alert = condition.to_alert(object, now);
         if let Some(previous) = self.alerts.remove(object) {
             // A receiver that has not seen the resolution need not be notified of the alert again.
             alert.last_notifications = previous.last_notifications;
             alert.times = previous.times.saturating_add(1);
         }
-        self.alerts.insert(object.to_owned(), alert);
-        self.changed.insert(object.to_owned());
+        self.alerts.insert(object.clone(), alert);
+        self.changed.insert(object.clone());
     }
 
     fn set_notified(
         &mut self,
         receiver: &str,
-        object: &str,
+        object: &ProblemSubject,
         state: Option<NotificationState>,
         time: Timestamp,
     ) {
@@ -232,7 +240,7 @@ impl AlertState {
                 .insert(receiver.to_owned(), LastNotification { state, time }),
             None => alert.last_notifications.remove(receiver),
         };
-        self.changed.insert(object.to_owned());
+        self.changed.insert(object.clone());
     }
 
     /// Removes resolved alerts whose retention has expired. Returns when the next one expires.
@@ -263,8 +271,12 @@ impl AlertState {
 
 /// Returns when the object was first seen in this state, capped at `now` in case the clock was set
 /// back.
-fn first_seen(since: &mut BTreeMap<String, Timestamp>, object: &str, now: Timestamp) -> Timestamp {
-    let since = since.entry(object.to_owned()).or_insert(now);
+fn first_seen(
+    since: &mut BTreeMap<ProblemSubject, Timestamp>,
+    object: &ProblemSubject,
+    now: Timestamp,
+) -> Timestamp {
+    let since = since.entry(object.clone()).or_insert(now);
     *since = (*since).min(now);
     *since
 }

@@ -1,5 +1,6 @@
 //! Stores what this node sees going wrong, so that every node can list it as a problem.
 
+mod control_ports;
 mod members;
 mod tracker;
 
@@ -15,18 +16,25 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval},
 };
 
-use self::{members::MemberChecks, tracker::Tracker};
+pub use self::control_ports::ControlPortProbe;
+use self::{control_ports::ControlPortChecks, members::MemberChecks, tracker::Tracker};
 
-/// How often a node looks. It is also the least time between two of its writes.
+/// How often a node looks. It writes no more often, unless it finds a control port closed.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// What does not work at one moment, each with a description.
 pub type Observations = Vec<(TroubleSubject, String)>;
 
 /// Reports the lasting ones of `observe`, and on the leader those of the members, until the future is dropped.
-pub async fn report_troubles(control: Control, peers: Peers, observe: impl Fn() -> Observations) {
+pub async fn report_troubles(
+    control: Control,
+    peers: Peers,
+    probe: impl ControlPortProbe,
+    observe: impl Fn() -> Observations,
+) {
     // Checks and writes can both wait for seconds, which must not delay the observations.
     let (of_members, member_observations) = watch::channel(Observations::new());
+    let (of_ports, mut port_observations) = watch::channel(Observations::new());
     let (wanted, to_store) = watch::channel(stored(&control));
 
     let checking = async {
@@ -37,18 +45,35 @@ pub async fn report_troubles(control: Control, peers: Peers, observe: impl Fn() 
             of_members.send_replace(checks.observe(&control, &peers).await);
         }
     };
+    let probing = async {
+        let mut checks = ControlPortChecks::default();
+        let mut ticks = ticks();
+        loop {
+            ticks.tick().await;
+            let closed = checks.observe(&control, &peers, &probe).await;
+            of_ports.send_if_modified(|known| {
+                let has_grown = closed.len() > known.len();
+                *known = closed;
+                has_grown
+            });
+        }
+    };
     let tracking = async {
         let started = Instant::now();
         let mut tracker = Tracker::resume(stored(&control));
         let mut ticks = ticks();
         loop {
-            ticks.tick().await;
+            tokio::select! {
+                _ = ticks.tick() => {}
+                Ok(()) = port_observations.changed() => {}
+            }
             let mut seen = observe();
+            seen.extend(port_observations.borrow().iter().cloned());
             seen.extend(member_observations.borrow().iter().cloned());
             wanted.send_replace(tracker.update(seen, started.elapsed(), Timestamp::now()));
         }
     };
-    tokio::join!(checking, tracking, keep_stored(&control, to_store));
+    tokio::join!(checking, probing, tracking, keep_stored(&control, to_store));
 }
 
 fn ticks() -> tokio::time::Interval {

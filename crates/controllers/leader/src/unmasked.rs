@@ -55,7 +55,10 @@ fn cleaned(row: &KeyValue) -> Option<Op> {
         }
         has_changed.then(|| key.put_raw(smr_keyspace::encode(&state)))
     } else if ALERTS.key_of(row).is_some() {
-        let mut alert = ALERTS.decode(row).ok().filter(|alert| alert.object.starts_with("job/"))?;
+        let mut alert = ALERTS
+            .decode(row)
+            .ok()
+            .filter(|alert| matches!(alert.object, smr_model::ProblemSubject::Job(_)))?;
         REMOVED.clone_into(&mut alert.reason);
         Some(key.put_raw(smr_keyspace::encode(&alert)))
     } else {

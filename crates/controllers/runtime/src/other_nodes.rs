@@ -2,6 +2,8 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
+use futures_util::future::BoxFuture;
+use smr_alerts::ControlPortProbe;
 use smr_client::{Client, Error as ClientError};
 use smr_control::Control;
 use smr_model::Member;
@@ -76,6 +78,21 @@ impl OtherNodes {
         let (client, member) = self.client(node).await?;
         let request = ReachRequest { node: Some(member.name), ..request };
         client.reach(&request).await.map_err(forwarded_error)
+    }
+}
+
+impl ControlPortProbe for OtherNodes {
+    fn failure(&self, node: u64) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move {
+            let (client, _) = self.client(node).await.ok()?;
+
+            // Any response, even a refusal, shows that the port is open.
+            match client.version().await.err()? {
+                ClientError::Unreachable { source, .. } => Some(source.to_string()),
+                error @ ClientError::Timeout { .. } => Some(error.to_string()),
+                _ => None,
+            }
+        })
     }
 }
 

@@ -90,13 +90,20 @@ fn table(alerts: &[Alert], wide: bool, now: Timestamp) -> Table {
             .filter(|(_, notification)| notification.state == NotificationState::FiringSent);
         let notified: Vec<&str> = notified.map(|(receiver, _)| receiver.as_str()).collect();
         let dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
+        let (state, reason) = if alert.recovering {
+            let reason = format!("its cause has ended; it was `{}`", alert.state);
+            (("recovering".to_owned(), CellColour::Plain), reason)
+        } else {
+            ((alert.state.clone(), CellColour::Bad), alert.reason.clone())
+        };
+
         let mut cells = vec![
-            (alert.object.clone(), CellColour::Plain),
+            (alert.object.to_string(), CellColour::Plain),
             (dash(alert.node.clone()), CellColour::Plain),
-            (alert.state.clone(), CellColour::Bad),
+            state,
             (age(alert.since, now), CellColour::Plain),
             (dash(notified.join(",")), CellColour::Plain),
-            (dash(alert.reason.clone()), CellColour::Plain),
+            (dash(reason), CellColour::Plain),
         ];
         if wide {
             cells.push((alert.help.clone(), CellColour::Plain));

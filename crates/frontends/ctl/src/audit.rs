@@ -20,7 +20,7 @@ pub(crate) async fn run(settings: &Settings, args: AuditArgs) -> Outcome {
     let group = match &selection {
         Some((Selection::Project(project), _)) => Some(project.clone()),
         Some((Selection::Services { services, .. }, _)) => {
-            services.first().map(|(group, _)| group.clone())
+            services.first().map(|service| service.group.clone())
         }
         None => settings.only_group.clone(),
     };
@@ -35,8 +35,7 @@ pub(crate) async fn run(settings: &Settings, args: AuditArgs) -> Outcome {
     let client = settings.client()?;
     let mut list = client.audit(&query).await?;
     if let Some((Selection::Services { services, .. }, _)) = &selection {
-        list.items
-            .retain(|entry| services.iter().any(|(group, name)| is_about(entry, group, name)));
+        list.items.retain(|entry| services.iter().any(|it| is_about(entry, &it.group, &it.name)));
     }
 
     match args.output.output {

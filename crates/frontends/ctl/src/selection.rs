@@ -10,7 +10,7 @@ use smr_cli_runtime::{
     error::Error,
     settings::Settings,
 };
-use smr_model::{ObjectRef, ReplicaKey, ReplicaStatus, project_group};
+use smr_model::{ObjectRef, ReplicaKey, ReplicaStatus, ServiceKey, project_group};
 use smr_wire::ReplicaQuery;
 
 use crate::{
@@ -23,8 +23,8 @@ pub(crate) enum Selection {
     /// It may have no replica, or not exist at all.
     Project(String),
     Services {
-        /// By group and name. There are several only for the containers of one `docker compose` service.
-        services: BTreeSet<(String, String)>,
+        /// There are several only for the containers of one `docker compose` service.
+        services: BTreeSet<ServiceKey>,
         /// Those that the argument names.
         replicas: BTreeSet<ReplicaKey>,
     },
@@ -57,12 +57,12 @@ impl Selection {
 
         let replicas: BTreeSet<_> =
             replica::select(settings, all, &reference)?.into_iter().collect();
-        let mut services: BTreeSet<_> =
-            replicas.iter().map(|key| (key.group.clone(), key.name.clone())).collect();
+        let mut services: BTreeSet<_> = replicas.iter().map(ReplicaKey::service).collect();
         if services.is_empty() && is_word {
             return Ok(Self::Project(text.to_owned()));
         } else if services.is_empty() {
-            services.insert(replica_name(settings, &reference)?);
+            let (group, name) = replica_name(settings, &reference)?;
+            services.insert(ServiceKey::new(group, name));
         }
         Ok(Self::Services { services, replicas })
     }
@@ -82,7 +82,7 @@ impl Selection {
         match self {
             Self::Project(project) => project == projects.containing(group, name),
             Self::Services { services, replicas } => {
-                services.contains(&(group.to_owned(), name.to_owned()))
+                services.contains(&ServiceKey::new(group, name))
                     || replicas.iter().any(|key| key.group == group && key.generated_name() == name)
             }
         }

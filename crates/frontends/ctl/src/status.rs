@@ -10,6 +10,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
+use smr_model::ProblemSubject;
 use smr_wire::{ApiError, Code, EventQuery, ObjectQuery, PastUsageQuery, ReplicaQuery};
 
 use self::report::{Facts, Problem, Report};
@@ -41,10 +42,15 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
     if lacks_quorum {
         let reason =
             "start the voting nodes that are down; the rest is what this node last knew".to_owned();
-        report.problems.retain(|problem| problem.object != "cluster");
+        report.problems.retain(|problem| problem.object != ProblemSubject::Cluster);
         report.problems.insert(
             0,
-            Problem::new("cluster", "no quorum", reason, "smrctl cluster status --stale"),
+            Problem::new(
+                ProblemSubject::Cluster,
+                "no quorum",
+                reason,
+                "smrctl cluster status --stale",
+            ),
         );
     }
     if let Some(project) = project.filter(|_| report.is_unknown) {
@@ -126,7 +132,10 @@ fn print_problems(printer: Printer, report: &Report, limit: usize) -> Result<(),
     for Problem { object, short_name, state, reason, help, since } in
         report.problems.iter().take(limit)
     {
-        let object = short_name.as_ref().filter(|_| printer.is_terminal()).unwrap_or(object);
+        let object = short_name
+            .clone()
+            .filter(|_| printer.is_terminal())
+            .unwrap_or_else(|| object.to_string());
         let since = since.map(|it| format!(" since {}", local_time(it))).unwrap_or_default();
         print_wrapped(
             printer,

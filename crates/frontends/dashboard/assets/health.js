@@ -7,7 +7,9 @@ import { ranges, worstFirst } from "./model.js";
 /**
  * @typedef {import("./model.js").Need} Need @typedef {import("./model.js").Level} Level
  * @typedef {{problem?: {message: string} | null, receivers?: Api.AlertReceiver[] | null, notes?: string[] | null, unnotified?: string | null}} Polled
- * @typedef {{kind: string, group: string, name: string, title: string, replica?: string}} Subject
+ * @typedef {{kind: string, group: string, name: string, title: string, replica?: string, part?: string}} Subject
+ *   What a problem is about, from `subject.rs`. The kind is "alerts" if that has no page.
+ * @typedef {Api.Alert & {subject: Subject}} Alert
  */
 
 /** Returns why an empty list of problems would not prove health, or "". @param {boolean} isLive @param {Polled | undefined} problems */
@@ -17,27 +19,11 @@ export function uncertainty(isLive, problems) {
   return problems.problem ? `Problems cannot be loaded: ${problems.problem.message}` : "";
 }
 
-/** @param {Api.Alert} alert @returns {{level: Level, state: string}} */
-export function alertState({ object = "", state, warning }) {
-  // A plain "failed" would read as if the service were down.
-  const part = object.startsWith("job/") ? `${object.match(/volume\.(\w+)$/)?.[1] ?? "job"} ` : object.startsWith("disk/") ? "disk " : "";
+/** @param {Alert} alert @returns {{level: Level, state: string}} */
+export function alertState({ subject, state, warning, recovering }) {
+  if (recovering) return { level: "busy", state: "recovering" };
+  const part = subject.part ? `${subject.part} ` : "";
   return { level: warning ? "warn" : "bad", state: state === "ends" ? "expiring" : part + state };
-}
-
-/** Returns what an alert is about. The kind is "alerts" if that has no page. @param {Api.Alert} alert @returns {Subject} */
-export function subjectOf({ object, node }) {
-  const [type, group = "", name = ""] = object.split("/");
-  const [, base, index] = name.slice(group.length + 1).match(/^(.+)-(\d+)$/) ?? [];
-  if (type === "containers" && base) return { kind: type, group, name: base, title: `replica ${index}`, replica: name };
-  if (["rollout", "data", "job", "guard", "site"].includes(type)) return { kind: "containers", group, name, title: type };
-  if (type === "release") return { kind: "projects", group: "", name: group, title: type };
-  if (type === "receiver") return { kind: "alerts", group: "", name: group, title: "alert receiver" };
-  if (type === "gitops") return { kind: type, group, name, title: "" };
-  if (type === "route") return { kind: "routes", group: "", name: group, title: "" };
-  if (node && ["node", "disk", "certificate", "link", "connection", "lag", "port"].includes(type)) {
-    return { kind: "nodes", group: "", name: node, title: ["node", "disk"].includes(type) ? "" : type };
-  }
-  return { kind: "alerts", group: "", name: object === "certificate/authority" ? "Cluster CA" : object, title: "" };
 }
 
 /**
@@ -55,10 +41,10 @@ export function certificateState({ source, notAfter, problem }, alert, now) {
   return why ? { level: "warn", state: "not renewed", text: `valid ${text}` } : { level: "good", state: "valid", text };
 }
 
-/** Returns the problems as the pages show them, worst first. @param {Iterable<Api.Alert>} problems @returns {Need[]} */
+/** Returns the problems as the pages show them, worst first. @param {Iterable<Alert>} problems @returns {Need[]} */
 export function needs(problems) {
   return [...problems].map((problem) => {
-    const subject = subjectOf(problem);
+    const { subject } = problem;
     const { kind, group, name } = subject;
     const keys = problem.replicas ?? [];
     const own = keys.filter((key) => key.group === group && key.name === name).map((key) => key.index);

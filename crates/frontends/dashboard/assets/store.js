@@ -10,7 +10,7 @@ const EVENTS = 500;
 /**
  * @typedef {{[list: string]: Map<string, any>, objects: Map<string, Api.Object>, replicas: Map<string, Api.ReplicaStatus>,
  *   nodes: Map<string, Api.NodeView>, gitops: Map<string, Api.GitopsView>, events: Map<string, Api.Event>,
- *   alerts: Map<string, Api.Alert>, routes: Map<string, Api.RouteView>, problems: Map<string, Api.Alert>}} Lists
+ *   alerts: Map<string, import("./health.js").Alert>, routes: Map<string, Api.RouteView>, problems: Map<string, import("./health.js").Alert>}} Lists
  */
 
 /** @type {Lists} */

@@ -30,6 +30,7 @@ mod polled;
 mod relay;
 mod server;
 mod socket;
+mod subject;
 mod table;
 mod upstream;
 

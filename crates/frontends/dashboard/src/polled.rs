@@ -46,13 +46,17 @@ async fn poll(relay: &Relay, list: List) {
 fn record(state: &mut State, list: List, response: Result<(Value, Option<ApiError>), ApiError>) {
     let status = match response {
         Ok((mut body, problem)) => {
-            // A problem has the time of its request here, and would count as changed by every poll.
-            let items = body
-                .get_mut("items")
-                .and_then(Value::as_array_mut)
-                .filter(|_| list == List::Problems);
-            for item in items.into_iter().flatten().filter_map(Value::as_object_mut) {
-                item.remove("noted");
+            let items = body.get_mut("items").and_then(Value::as_array_mut);
+            let alerts = items.filter(|_| list != List::Routes).into_iter().flatten();
+            for alert in alerts.filter_map(Value::as_object_mut) {
+                let name = alert.get("object").and_then(Value::as_str).unwrap_or_default();
+                let subject = crate::subject::describe(&name.into());
+                alert.insert("subject".to_owned(), subject);
+
+                // A problem has the time of its request here, and would count as changed by every poll.
+                if list == List::Problems {
+                    alert.remove("noted");
+                }
             }
 
             state.replace(list, &body, |item| {

@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { path, read, withQuery } from "./address.js";
 import { points, processors, together } from "./curve.js";
-import { certificateState, delivery, needs, subjectOf, uncertainty } from "./health.js";
+import { alertState, certificateState, delivery, needs, uncertainty } from "./health.js";
 import { pattern, plain } from "./log.js";
 import { canScale, gitopsTree, matches, natural, nodeState, ranges, reuse, size, splitAtCode, streamProblem, withAbove, workloadState, workloads } from "./model.js";
 import { condensed, incidents, lines } from "./past.js";
@@ -21,7 +21,10 @@ const object = (more = {}) => ({
   key: { kind: "containers", group: "shop", name: "web" }, generation: 2,
   definition: { meta: {}, spec: { image: "shop/web", tag: "1.5", replicas: 3, ...more } },
 });
-const problem = (object, state, more = {}) => ({ object, state, reason: "why", help: "", since: before(30), ...more });
+const about = (kind, name, more = {}) => ({ kind, group: "", name, title: "", ...more });
+const ofWeb = (title, more = {}) => about("containers", "web", { group: "shop", title, ...more });
+const SECOND = ofWeb("replica 2", { replica: "shop-web-2" });
+const problem = (subject, state, more = {}) => ({ object: subject.name, subject, state, reason: "why", help: "", since: before(30), ...more });
 const keys = (...indexes) => indexes.map((index) => status(index).key);
 
 /** Returns the only workload of a cluster with these problems. */
@@ -54,15 +57,15 @@ test("a replica counts as ready by the cluster's answer alone", () => {
 });
 
 test("a problem marks exactly the replicas and workloads that it names", () => {
-  const crashing = problem("containers/shop/shop-web-2", "crashing", { services: ["shop/web"], replicas: keys(2, 3) });
+  const crashing = problem(SECOND, "crashing", { services: ["shop/web"], replicas: keys(2, 3) });
   const impaired = { servingState: { state: "impaired" } };
   const found = work([status(1), status(2, impaired), status(3, impaired)], crashing);
   assert.deepEqual([found.levels, found.ready, workloadState(found, true).state], [["good", "bad", "bad"], 1, "crashing"]);
   assert.equal(found.need.title, "replicas 2, 3");
 
-  const down = problem("node/n2", "down", { node: "n2", services: ["shop/web"], replicas: keys(2) });
+  const down = problem(about("nodes", "n2"), "down", { node: "n2", services: ["shop/web"], replicas: keys(2) });
   assert.deepEqual(workloadState(work(THREE, down), true), { state: "down", text: "n2: why" });
-  assert.equal(work(THREE, problem("route/a.org", "ends", { warning: true, services: ["shop/web"] })).level, "warn");
+  assert.equal(work(THREE, problem(about("routes", "a.org"), "ends", { warning: true, services: ["shop/web"] })).level, "warn");
   assert.notEqual(reuse([work(THREE)], [found])[0].level, "good");
 });
 
@@ -78,9 +81,9 @@ test("a workload that stays the same is the same", () => {
 test("a node shows its problem, or else its state", () => {
   const node = { id: 1, name: "n1", version: "1", availability: "pause", health: { state: "ready" } };
   const shown = (...problems) => (({ level, state }) => [level, state])(nodeState(node, needs(problems)));
-  assert.deepEqual(shown(problem("lag/n2", "lagging", { node: "n2" })), ["warn", "cordoned"]);
-  assert.deepEqual(shown(problem("disk/n1", "low", { node: "n1", warning: true })), ["warn", "disk low"]);
-  assert.deepEqual(shown(problem("link/n1", "unreachable", { node: "n1" })), ["bad", "unreachable"]);
+  assert.deepEqual(shown(problem(about("nodes", "n2"), "lagging", { node: "n2" })), ["warn", "cordoned"]);
+  assert.deepEqual(shown(problem(about("nodes", "n1", { part: "disk" }), "low", { node: "n1", warning: true })), ["warn", "disk low"]);
+  assert.deepEqual(shown(problem(about("nodes", "n1"), "unreachable", { node: "n1" })), ["bad", "unreachable"]);
 });
 
 test("what a repository has applied is below it, at any depth", () => {
@@ -161,21 +164,24 @@ test("a certificate shows its expiry, or why there is none", () => {
 
 test("every problem is shown with its subject, also one of a newer or an older version", () => {
   for (const [one, kind, name, isOfWorkload] of [
-    [problem("containers/shop/shop-web-2", "backoff"), "containers", "web", true],
-    [problem("rollout/shop/web", "rolled_back"), "containers", "web", true],
-    [problem("site/shop/web", "failing"), "containers", "web", true],
-    [problem("route/a.org", "no certificate", { services: ["shop/web"] }), "routes", "a.org", true],
-    [problem("release/blog", "hanging"), "projects", "blog", false],
-    [problem("certificate/n1", "ends", { node: "n1" }), "nodes", "n1", false],
-    [problem("certificate/authority", "ends"), "alerts", "Cluster CA", false],
-    [problem("receiver/chat", "failing"), "alerts", "chat", false],
-    [problem("gitops/shop/apps", "drifted"), "gitops", "apps", false],
-    [problem("backup/nightly", "of a newer version"), "alerts", "backup/nightly", false],
+    [problem(SECOND, "backoff"), "containers", "web", true],
+    [problem(ofWeb("rollout"), "rolled_back"), "containers", "web", true],
+    [problem(ofWeb("site"), "failing"), "containers", "web", true],
+    [problem(about("routes", "a.org"), "no certificate", { services: ["shop/web"] }), "routes", "a.org", true],
+    [problem(about("projects", "blog"), "hanging"), "projects", "blog", false],
+    [problem(about("nodes", "n1"), "ends", { node: "n1" }), "nodes", "n1", false],
+    [problem(about("alerts", "Cluster CA"), "ends"), "alerts", "Cluster CA", false],
+    [problem(about("alerts", "chat"), "failing"), "alerts", "chat", false],
+    [problem(about("gitops", "apps", { group: "shop" }), "drifted"), "gitops", "apps", false],
+    [problem(about("alerts", "backup/nightly"), "of a newer version"), "alerts", "backup/nightly", false],
   ]) {
     assert.deepEqual(needs([one]).map((need) => [need.kind, need.name]), [[kind, name]], one.object);
     assert.equal(workloadState(work(THREE, one), true).state === "healthy", !isOfWorkload, one.object);
   }
-  assert.equal(subjectOf(problem("containers/my-shop/my-shop-web-2-10", "failed")).name, "web-2");
+});
+
+test("an alert whose cause has ended is not shown as present", () => {
+  assert.deepEqual(alertState(problem(SECOND, "unhealthy", { recovering: true })), { level: "busy", state: "recovering" });
 });
 
 test("nothing is healthy until the problems are known", () => {

@@ -34,6 +34,7 @@ mod node_volumes;
 mod parser;
 mod past_container;
 mod ports;
+mod problem_subject;
 mod project_directories;
 mod reason;
 mod redact;
@@ -108,6 +109,7 @@ pub use ports::{
     IngressPort, MAX_INGRESS_PORTS, MAX_PORTS, PortError, PortRange, ingress_ports, port_mappings,
     port_ranges, ports, published_ports,
 };
+pub use problem_subject::{ProblemScope, ProblemSubject};
 pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectories};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use reason::{Blame, Reason, ReasonCode};

@@ -3,10 +3,13 @@
 use std::fmt;
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{Kind, ObjectKey, ReplicaKey};
 
 /// Identifies a service: an object of the kind `containers`. It is written `GROUP/NAME`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct ServiceKey {
     /// Group of the `containers` object.
     pub group: String,
@@ -45,6 +48,20 @@ impl FromStr for ServiceKey {
             .filter(|(group, name)| !group.is_empty() && !name.is_empty() && !name.contains('/'))
             .map(|(group, name)| Self::new(group, name))
             .ok_or_else(|| InvalidServiceKey(text.to_owned()))
+    }
+}
+
+impl TryFrom<String> for ServiceKey {
+    type Error = InvalidServiceKey;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl From<ServiceKey> for String {
+    fn from(service: ServiceKey) -> Self {
+        service.to_string()
     }
 }
 

@@ -74,6 +74,11 @@ pub enum TroubleSubject {
         /// The member.
         node: u64,
     },
+    /// A node answers its peers, but not on its control API. The leader reports it, and the voters that of the leader.
+    ControlPort {
+        /// The node.
+        node: u64,
+    },
     /// A kind of a newer version.
     #[serde(other)]
     Unknown,
@@ -97,6 +102,7 @@ impl NodeTroubles {
             | TroubleSubject::Overlay { .. } => true,
             TroubleSubject::Connection { .. }
             | TroubleSubject::Lag { .. }
+            | TroubleSubject::ControlPort { .. }
             | TroubleSubject::Unknown => false,
         });
         self.items.truncate(Self::MAX_ITEMS);

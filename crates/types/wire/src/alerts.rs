@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use smr_model::ReplicaKey;
+use smr_model::{ProblemSubject, ReplicaKey, ServiceKey};
 
 use crate::Secret;
 
@@ -14,7 +14,8 @@ use crate::Secret;
 #[serde(rename_all = "camelCase")]
 pub struct Alert {
     /// The affected resource: `containers/shop/shop-web-7`, `node/node-4`, `rollout/shop/web`, ...
-    pub object: String,
+    #[schemars(with = "String")]
+    pub object: ProblemSubject,
     /// Name of the affected node; empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub node: String,
@@ -30,13 +31,17 @@ pub struct Alert {
     pub warning: bool,
     /// In the list of problems: the services that it affects, as `GROUP/NAME`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub services: Vec<String>,
+    #[schemars(with = "Vec<String>")]
+    pub services: Vec<ServiceKey>,
     /// In the list of problems: the replicas that it keeps from working.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaKey>,
     /// Time the problem began.
     #[schemars(with = "String")]
     pub since: Timestamp,
+    /// Whether its cause has ended. It resolves once its subject has stayed healthy for the quiet period.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovering: bool,
     /// Time the alert resolved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]

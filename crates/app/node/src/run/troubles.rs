@@ -13,6 +13,7 @@ use super::workloads::Workloads;
 pub(super) fn report(
     control: &Control,
     peers: &Peers,
+    others: smr_runtime::OtherNodes,
     workloads: &Workloads,
 ) -> BoxFuture<'static, ()> {
     let (engine_troubles, found) = watch::channel(Vec::new());
@@ -27,7 +28,7 @@ pub(super) fn report(
 
     let network = workloads.network.shared();
     let observe = move || [network.troubles(), found.borrow().clone()].concat();
-    let reporting = smr_alerts::report_troubles(control.clone(), peers.clone(), observe);
+    let reporting = smr_alerts::report_troubles(control.clone(), peers.clone(), others, observe);
 
     Box::pin(async move {
         tokio::join!(watching, reporting);

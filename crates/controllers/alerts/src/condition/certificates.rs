@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
+use smr_model::{ProblemSubject, ServiceKey};
 use smr_wire::{
     CertificateInfo, CertificateProblemCode as Code, CertificateSource, RouteCertificate,
 };
 
-use super::{ClusterView, Condition, Evaluation, format_minute, service_of};
+use super::{ClusterView, Condition, Evaluation, format_minute};
 
-/// The name of the alert for the CA.
-pub(super) const CA_ALERT: &str = "certificate/authority";
 /// The alert threshold for certificates: less than one in this many parts of the lifetime remains.
 /// Renewal starts at a third, so it has been failing for a long time by then.
 const LIFETIME_DIVISOR: i32 = 5;
@@ -18,10 +17,6 @@ const LIFETIME_DIVISOR: i32 = 5;
 const CA_WARNING: SignedDuration = SignedDuration::from_hours(90 * 24);
 /// The maximum time before expiry at which the warning starts, for long-lived certificates of routes.
 const MAX_WARNING: SignedDuration = SignedDuration::from_hours(30 * 24);
-
-pub(super) fn route_alert_name(host: &str) -> String {
-    format!("route/{host}")
-}
 
 impl ClusterView {
     pub(super) fn evaluate_certificates(&self, evaluation: &mut Evaluation, now: Timestamp) {
@@ -35,9 +30,10 @@ impl ClusterView {
             let reason = format!("it expires at {expiry} and has not been renewed");
             let condition =
                 Condition::new("ends", reason, "smrctl cert ls", now).on(&certificate.name);
-            evaluation
-                .conditions
-                .insert(format!("certificate/{}", certificate.name), condition.warning_if(true));
+            evaluation.conditions.insert(
+                ProblemSubject::Certificate(certificate.name.clone()),
+                condition.warning_if(true),
+            );
         }
 
         let signing = self.authorities.iter().filter(|authority| authority.signs);
@@ -45,17 +41,19 @@ impl ClusterView {
             if not_after.duration_since(now) < CA_WARNING {
                 let reason = format!("the cluster CA expires at {}", format_minute(not_after));
                 let condition = Condition::new("ends", reason, "smrctl cert rotate-ca", now);
-                evaluation.conditions.insert(CA_ALERT.to_owned(), condition.warning_if(true));
+                evaluation.conditions.insert(ProblemSubject::Authority, condition.warning_if(true));
             }
         }
 
         for (host, certificate) in &self.routes {
             if let Some(mut condition) = route_condition(certificate, now) {
                 condition.services.extend(self.services_of_host(host));
-                evaluation.conditions.insert(route_alert_name(host), condition);
+                evaluation
+                    .conditions
+                    .insert(ProblemSubject::RouteCertificate(host.clone()), condition);
             } else if certificate.not_after.is_none() {
                 // A retry is in progress, and may fail again.
-                evaluation.unsettled.insert(route_alert_name(host));
+                evaluation.unsettled.insert(ProblemSubject::RouteCertificate(host.clone()));
             }
         }
     }
@@ -72,12 +70,12 @@ impl ClusterView {
         self.nodes.iter().filter_map(move |node| newest.get(&node.status.id).copied())
     }
 
-    fn services_of_host(&self, host: &str) -> impl Iterator<Item = String> {
+    fn services_of_host(&self, host: &str) -> impl Iterator<Item = ServiceKey> {
         let serves =
             move |exposure: &smr_model::Exposure| exposure.routes.iter().any(|it| it.host == host);
         let replicas =
             self.replicas.iter().filter(move |it| it.exposure.as_ref().is_some_and(serves));
-        replicas.map(|replica| service_of(&replica.key))
+        replicas.map(|replica| replica.key.service())
     }
 }
 

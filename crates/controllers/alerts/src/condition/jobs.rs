@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{DataJob, JobRun, Task};
+use smr_model::{DataJob, JobRun, ProblemSubject, ServiceKey, Task};
 use smr_wire::JobView;
 
 use super::{ClusterView, Condition, Evaluation};
@@ -13,28 +13,29 @@ const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(2);
 /// How long a failed restore or move is news. If it has left its replica waiting, that has its own alert.
 const RESTORE_NEWS: SignedDuration = SignedDuration::from_hours(1);
 
-pub(super) fn alert_name(job: &JobView) -> String {
-    format!("job/{}", job.key)
+fn service_of(job: &JobView) -> ServiceKey {
+    ServiceKey::new(&job.key.group, &job.key.name)
 }
 
 impl ClusterView {
     pub(super) fn evaluate_jobs(&self, evaluation: &mut Evaluation, now: Timestamp) {
         let backups = self.jobs.iter().filter(|job| job.key.job == DataJob::Backup.name());
         let last_backups: BTreeMap<_, _> =
-            backups.map(|job| ((&job.key.group, &job.key.name), job.state.last_success)).collect();
+            backups.map(|job| (service_of(job), job.state.last_success)).collect();
 
         for job in &self.jobs {
-            let last_backup = last_backups.get(&(&job.key.group, &job.key.name)).copied().flatten();
+            let object = ProblemSubject::Job(job.key.clone());
+            let last_backup = last_backups.get(&service_of(job)).copied().flatten();
             let condition =
                 outdated_standby(job, now).or_else(|| run_condition(job, last_backup, now));
 
             // Something later than the failed run has proved that its cause is gone.
             if condition.is_none() && job.state.problem.is_some() {
-                evaluation.resolved_at_once.insert(alert_name(job));
+                evaluation.resolved_at_once.insert(object.clone());
             }
 
-            let condition = condition.map(|it| it.of_service(&job.key.group, &job.key.name));
-            evaluation.conditions.extend(condition.map(|it| (alert_name(job), it)));
+            let condition = condition.map(|it| it.of_service(service_of(job)));
+            evaluation.conditions.extend(condition.map(|it| (object, it)));
         }
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{Availability, Trouble, TroubleSubject};
+use smr_model::{Availability, ProblemSubject, ServiceKey, Trouble, TroubleSubject};
 use smr_wire::NodeView;
 
-use super::{ClusterView, Condition, Evaluation, nodes::is_down, service_of, some_of};
+use super::{ClusterView, Condition, Evaluation, Urgency, nodes::is_down, some_of};
 
 /// A node that returns brings the troubles that it saw while it was away. They end within this time.
 const SETTLING_TIME: SignedDuration = SignedDuration::from_secs(30);
@@ -41,7 +41,8 @@ impl ClusterView {
                     add_port(evaluation, reporter, trouble, services)
                 }
                 TroubleSubject::Host { .. } => add_host(evaluation, reporter, trouble),
-                TroubleSubject::SecondWriter { .. }
+                TroubleSubject::ControlPort { .. }
+                | TroubleSubject::SecondWriter { .. }
                 | TroubleSubject::ShadowedName { .. }
                 | TroubleSubject::Route { .. }
                 | TroubleSubject::Unknown => {}
@@ -50,21 +51,29 @@ impl ClusterView {
 
         // Neither a node's recent return nor its maintenance explains what its neighbours do.
         let running = self.nodes.iter().filter(|it| !is_down(it)).map(|it| (it.status.id, it));
-        for (reporter, trouble) in self.troubles_of(&running.collect()) {
+        let running: BTreeMap<u64, &NodeView> = running.collect();
+        for (reporter, trouble) in self.troubles_of(&running) {
             evaluation.conditions.extend(neighbour_condition(reporter, trouble));
+
+            if let TroubleSubject::ControlPort { node } = &trouble.subject
+                && let Some(&to) = running.get(node)
+            {
+                add_control_port(evaluation, &BrokenLink { from: reporter, to, trouble }, now);
+            }
         }
 
         for (node, links) in by_culprit(overlay) {
             let name = &node.status.name;
             evaluation
                 .conditions
-                .insert(format!("link/{name}"), self.overlay_condition(node, &links));
+                .insert(ProblemSubject::Link(name.clone()), self.overlay_condition(node, &links));
         }
         for (node, links) in by_culprit(connections) {
             let name = &node.status.name;
-            evaluation
-                .conditions
-                .insert(format!("connection/{name}"), connection_condition(node, &links));
+            evaluation.conditions.insert(
+                ProblemSubject::Connection(name.clone()),
+                connection_condition(node, &links),
+            );
         }
     }
 
@@ -120,7 +129,7 @@ impl ClusterView {
         // Requests enter at any node, so the services at both ends suffer.
         let at_an_end =
             self.replicas.iter().filter(|it| it.node == *name || others.contains(&it.node));
-        condition.services.extend(at_an_end.filter(|it| it.ready).map(|it| service_of(&it.key)));
+        condition.services.extend(at_an_end.filter(|it| it.ready).map(|it| it.key.service()));
         condition.cuts_traffic = true;
         condition
     }
@@ -169,44 +178,70 @@ fn connection_condition(node: &NodeView, links: &[BrokenLink<'_>]) -> Condition 
     Condition::new("unreachable", reason, help, earliest(links)).on(&node.status.name)
 }
 
-fn neighbour_condition(node: &NodeView, trouble: &Trouble) -> Option<(String, Condition)> {
+fn add_control_port(evaluation: &mut Evaluation, link: &BrokenLink<'_>, now: Timestamp) {
+    let BrokenLink { from, to, trouble } = link;
+    if to.availability == Availability::Drain {
+        return;
+    }
+    // A node that starts answers its peers before it opens this port.
+    let settled_at = to.status.started_at + SETTLING_TIME;
+    if trouble.since < to.status.started_at && now < settled_at {
+        evaluation.expire_at(Some(settled_at));
+        return;
+    }
+
+    let (name, reporter) = (&to.status.name, &from.status.name);
+    let url = to.member.as_ref().map_or("", |member| &member.api);
+    let reason = format!(
+        "{reporter} cannot reach the control API of {name} at {url}, which `exec` and `logs` need; open its TCP \
+         port in the firewall, and check `api.listen`; {}",
+        trouble.message
+    );
+    let help = format!("curl -kv -m 3 {url}  # on {reporter}");
+
+    let condition = Condition::new("unreachable", reason, help, trouble.since).on(name);
+    let condition = Condition { urgency: Urgency::MayPass, ..condition.warning_if(true) };
+    evaluation.conditions.entry(ProblemSubject::ControlPort(name.clone())).or_insert(condition);
+}
+
+fn neighbour_condition(node: &NodeView, trouble: &Trouble) -> Option<(ProblemSubject, Condition)> {
     let (service, state, next) = match &trouble.subject {
         TroubleSubject::SecondWriter { service } => (service, "second writer", "smrctl volume ls"),
         TroubleSubject::ShadowedName { service } => (service, "shadowed name", "smrctl ps"),
         _ => return None,
     };
-    let ((group, name), node) = (service.split_once('/')?, &node.status.name);
+    let (service, node) = (service.parse::<ServiceKey>().ok()?, &node.status.name);
 
     let condition = Condition::new(state, &trouble.message, next, trouble.since);
-    Some((
-        format!("data/{service}/{node}/{}", state.replace(' ', "-")),
-        condition.on(node).of_service(group, name),
-    ))
+    let part = state.replace(' ', "-");
+    let object = ProblemSubject::Data { service: service.clone(), node: node.clone(), part };
+    Some((object, condition.on(node).of_service(service)))
 }
 
-fn lag_condition(node: &NodeView, trouble: &Trouble) -> (String, Condition) {
+fn lag_condition(node: &NodeView, trouble: &Trouble) -> (ProblemSubject, Condition) {
     let name = &node.status.name;
     let condition =
         Condition::new("lagging", &trouble.message, "smrctl cluster status", trouble.since);
-    (format!("lag/{name}"), condition.on(name))
+    (ProblemSubject::Lag(name.clone()), condition.on(name))
 }
 
-/// Adds a port to the one problem of all ports that a node cannot serve.
 fn add_host(evaluation: &mut Evaluation, node: &NodeView, trouble: &Trouble) {
     let name = &node.status.name;
     let (reason, help) =
         (format!("on {name}, {}", trouble.message), format!("smrctl net status  # on {name}"));
 
     let condition = Condition::new("misconfigured", reason, help, trouble.since).on(name);
-    evaluation.conditions.entry(format!("host/{name}")).or_insert(condition);
+    evaluation.conditions.entry(ProblemSubject::Host(name.clone())).or_insert(condition);
 }
 
+/// Adds a port to the one problem of all ports that a node cannot serve.
 fn add_port(evaluation: &mut Evaluation, node: &NodeView, trouble: &Trouble, services: &[String]) {
     let name = &node.status.name;
-    let condition = evaluation.conditions.entry(format!("port/{name}")).or_insert_with(|| {
-        let reason = format!("clients of {name} are not served: {}", trouble.message);
-        Condition::new("not served", reason, format!("ss -lntup  # on {name}"), trouble.since)
-            .on(name)
-    });
-    condition.services.extend(services.iter().cloned());
+    let condition =
+        evaluation.conditions.entry(ProblemSubject::Port(name.clone())).or_insert_with(|| {
+            let reason = format!("clients of {name} are not served: {}", trouble.message);
+            Condition::new("not served", reason, format!("ss -lntup  # on {name}"), trouble.since)
+                .on(name)
+        });
+    condition.services.extend(services.iter().filter_map(|it| it.parse::<ServiceKey>().ok()));
 }

@@ -1,7 +1,7 @@
 //! Conditions of nodes, their engines and their disks.
 
 use jiff::Timestamp;
-use smr_model::{Availability, DiskState, Health, NodeHealth, ReplicaState};
+use smr_model::{Availability, DiskState, Health, NodeHealth, ProblemSubject, ReplicaState};
 use smr_wire::NodeView;
 
 use super::{ClusterView, Condition, Evaluation, some_of};
@@ -14,12 +14,12 @@ impl ClusterView {
 
             // The disk has its own alert, so that a low disk does not keep the receivers from being
             // notified when the node goes down.
-            let conditions =
-                [("node", self.node_condition(node, now)), ("disk", disk_condition(node, now))];
-            for (kind, condition) in conditions {
-                evaluation
-                    .conditions
-                    .extend(condition.map(|it| (format!("{kind}/{name}"), it.on(name))));
+            let conditions = [
+                (ProblemSubject::Node(name.clone()), self.node_condition(node, now)),
+                (ProblemSubject::Disk(name.clone()), disk_condition(node, now)),
+            ];
+            for (object, condition) in conditions {
+                evaluation.conditions.extend(condition.map(|it| (object, it.on(name))));
             }
         }
     }

@@ -2,8 +2,8 @@
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
-    ContainerEnd, Kind, ObjectKey, Release, ReleaseState, ReplicaState, ReplicaStatus, Rollout,
-    RolloutState,
+    ContainerEnd, ProblemSubject, Release, ReleaseState, ReplicaState, ReplicaStatus, Rollout,
+    RolloutState, ServiceKey,
 };
 
 use super::{ClusterView, Condition, Evaluation, argument};
@@ -11,20 +11,21 @@ use super::{ClusterView, Condition, Evaluation, argument};
 /// How long a step may run before it counts as hanging. It is never stopped for that.
 const HANGING_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
-pub(super) fn rollout_name(group: &str, name: &str) -> String {
-    format!("rollout/{group}/{name}")
-}
-
 impl ClusterView {
     pub(super) fn evaluate_releases(&self, evaluation: &mut Evaluation, now: Timestamp) {
         for ((group, name), (rollout, _)) in &self.rollouts {
-            let condition = self.rollout_condition(group, name, rollout);
-            evaluation.conditions.extend(condition.map(|it| (rollout_name(group, name), it)));
+            let service = ServiceKey::new(group, name);
+            let condition = self.rollout_condition(&service, rollout);
+            evaluation
+                .conditions
+                .extend(condition.map(|it| (ProblemSubject::Rollout(service), it)));
         }
 
         for (group, release) in &self.releases {
             let condition = release_condition(group, release, &self.replicas, now);
-            evaluation.conditions.extend(condition.map(|it| (format!("release/{group}"), it)));
+            evaluation
+                .conditions
+                .extend(condition.map(|it| (ProblemSubject::Release(group.clone()), it)));
 
             let hangs = running_steps(group, release, &self.replicas)
                 .map(|step| step.since + HANGING_AFTER);
@@ -32,18 +33,25 @@ impl ClusterView {
         }
     }
 
+    pub(super) fn rollout_of(&self, service: &ServiceKey) -> Option<&Rollout> {
+        let key = (service.group.clone(), service.name.clone());
+        self.rollouts.get(&key).map(|(rollout, _)| rollout)
+    }
+
     /// Returns the condition of a rollout that was rolled back, or that failures have paused.
-    fn rollout_condition(&self, group: &str, name: &str, rollout: &Rollout) -> Option<Condition> {
+    fn rollout_condition(&self, key: &ServiceKey, rollout: &Rollout) -> Option<Condition> {
+        let ServiceKey { group, name } = key;
+
         // After a rollback, the verdict is about the copy that serves again.
         let is_rolled_back = rollout.stopped_as() == Some(ReleaseState::RolledBack);
-        let verdict = self.stopped.get(&ObjectKey::new(Kind::Containers, group, name));
+        let verdict = self.stopped.get(&key.object());
         let has_failed = verdict.is_some_and(|verdict| verdict.state == ReleaseState::Failed);
         if !(is_rolled_back || (rollout.state == RolloutState::Paused && has_failed)) {
             return None;
         }
 
         let replicas =
-            || self.replicas.iter().filter(|it| it.key.group == group && it.key.name == name);
+            || self.replicas.iter().filter(|it| it.key.group == *group && it.key.name == *name);
         let is_down = !is_rolled_back
             && replicas().all(|it| !it.may_serve() && it.state != ReplicaState::Failed);
 
@@ -59,7 +67,7 @@ impl ClusterView {
 
         let condition =
             Condition::new(rollout.state.as_str(), &rollout.message, help, rollout.since);
-        Some(condition.of_service(group, name).warning_if(is_rolled_back))
+        Some(condition.of_service(key.clone()).warning_if(is_rolled_back))
     }
 }
 
@@ -115,7 +123,7 @@ fn hanging_step(
         format!("smrctl logs {name}"),
         step.since + HANGING_AFTER,
     );
-    Some(condition.on(&step.node).of_service(group, &step.key.name))
+    Some(condition.on(&step.node).of_service(step.key.service()))
 }
 
 /// The failed service has no replica left, and its predecessor looks healthy.
@@ -126,7 +134,10 @@ fn failed_takeover(group: &str, release: &Release) -> Option<Condition> {
     let reason =
         format!("`{group}/{name}` has failed, and its predecessor serves again: {failure}");
     let help = format!("smrctl rollout status {group}");
-    Some(Condition::new("failed", reason, help, release.time).of_service(group, name))
+    Some(
+        Condition::new("failed", reason, help, release.time)
+            .of_service(ServiceKey::new(group, name)),
+    )
 }
 
 #[cfg(test)]

@@ -7,13 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{
-    Reason, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState, Serving,
+    ProblemSubject, Reason, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus, RolloutState,
+    Serving,
 };
 use smr_reconcile::recovery_period;
 
-use super::{
-    ClusterView, Condition, Evaluation, Urgency, argument, nodes::is_down, releases::rollout_name,
-};
+use super::{ClusterView, Condition, Evaluation, Urgency, argument, nodes::is_down};
 
 /// What makes the failures of a service's replicas alike.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +44,8 @@ impl<'a> Dependencies<'a> {
     ) -> impl Iterator<Item = &'a ReplicaStatus> {
         let all =
             replica.dependencies.iter().filter_map(|name| self.0.get(name)).flatten().copied();
-        all.filter(|it| (&it.key.group, &it.key.name) != (&replica.key.group, &replica.key.name))
+        let own = replica.key.service();
+        all.filter(move |it| it.key.service() != own)
     }
 }
 
@@ -53,7 +53,7 @@ impl ClusterView {
     pub(super) fn evaluate_replicas(
         &self,
         evaluation: &mut Evaluation,
-        active: &BTreeSet<String>,
+        active: &BTreeSet<ProblemSubject>,
         now: Timestamp,
     ) {
         let down: BTreeSet<u64> =
@@ -71,7 +71,7 @@ impl ClusterView {
             evaluation.expire_at(recovers_at);
             evaluation.expire_at(status.recent_crashes(now).map(|(_, recovered_at)| recovered_at));
 
-            let own = status.key.to_string();
+            let own = ProblemSubject::Replica(status.key.clone());
             let rollout = self.causing_rollout(status, active);
             evaluation.unsettled.extend(rollout.iter().chain([&own]).cloned());
             let Some(condition) = condition else { continue };
@@ -92,7 +92,7 @@ impl ClusterView {
                 add_to_rollout(evaluation, rollout, status, condition);
                 evaluation.covered.insert(own);
             } else {
-                let key = (&status.key.group, &status.key.name, symptom(status, &condition));
+                let key = (status.key.service(), symptom(status, &condition));
                 alike.entry(key).or_default().push((own, condition));
             }
         }
@@ -103,12 +103,16 @@ impl ClusterView {
         add_dependents(evaluation, &dependents);
     }
 
-    /// Returns the alert name of the rollout that updated this replica, if the replica's problems
+    /// Returns the rollout that updated this replica, if the replica's problems
     /// belong to that alert.
-    fn causing_rollout(&self, status: &ReplicaStatus, active: &BTreeSet<String>) -> Option<String> {
-        let ReplicaKey { group, name, index } = &status.key;
-        let (rollout, _) = self.rollouts.get(&(group.clone(), name.clone()))?;
-        let object = rollout_name(group, name);
+    fn causing_rollout(
+        &self,
+        status: &ReplicaStatus,
+        active: &BTreeSet<ProblemSubject>,
+    ) -> Option<ProblemSubject> {
+        let (service, index) = (status.key.service(), &status.key.index);
+        let rollout = self.rollout_of(&service)?;
+        let object = ProblemSubject::Rollout(service);
         let is_changed = status.generation == rollout.to;
         let is_cause = match rollout.state {
             RolloutState::RolledBack => false,
@@ -134,13 +138,13 @@ impl ClusterView {
                 .get(&it.key.group)
                 .is_some_and(|release| release.steps.contains(&it.key.name))
         };
-        let mut visited = BTreeSet::from([(&replica.key.group, &replica.key.name)]);
+        let mut visited = BTreeSet::from([replica.key.service()]);
         let mut waiting = vec![replica];
 
         while let Some(dependent) = waiting.pop() {
             for dependency in dependencies.needed_by(dependent) {
                 if waits_for_dependency(dependency) {
-                    let is_new = visited.insert((&dependency.key.group, &dependency.key.name));
+                    let is_new = visited.insert(dependency.key.service());
                     waiting.extend(is_new.then_some(dependency));
                 } else if !dependency.serving_state(now).is_as_wanted()
                     || (dependency.state == ReplicaState::Running && is_step(dependency))
@@ -160,7 +164,7 @@ fn waits_for_dependency(status: &ReplicaStatus) -> bool {
 /// Reports a rollout's most urgent failure, preferring the rollout's own condition to those of its replicas.
 fn add_to_rollout(
     evaluation: &mut Evaluation,
-    rollout: String,
+    rollout: ProblemSubject,
     status: &ReplicaStatus,
     mut condition: Condition,
 ) {
@@ -184,8 +188,8 @@ fn symptom<'a>(status: &'a ReplicaStatus, condition: &Condition) -> Symptom<'a> 
 /// Reports replicas that fail alike as one problem, named after one that has an alert already, or else the first.
 fn add_alike(
     evaluation: &mut Evaluation,
-    mut replicas: Vec<(String, Condition)>,
-    active: &BTreeSet<String>,
+    mut replicas: Vec<(ProblemSubject, Condition)>,
+    active: &BTreeSet<ProblemSubject>,
 ) {
     let first = replicas.iter().position(|(object, _)| active.contains(object)).unwrap_or(0);
     let (object, mut condition) = replicas.remove(first);

@@ -1,5 +1,6 @@
 //! Conditions of GitOps repositories.
 
+use smr_model::ProblemSubject;
 use smr_wire::{GitopsState, GitopsStatus, GitopsView};
 
 use super::{ClusterView, Condition, Evaluation};
@@ -7,7 +8,7 @@ use super::{ClusterView, Condition, Evaluation};
 impl ClusterView {
     pub(super) fn evaluate_repositories(&self, evaluation: &mut Evaluation) {
         for view in &self.gitops {
-            let object = view.key.to_string();
+            let object = ProblemSubject::Repository(view.key.clone());
 
             // A single failed fetch is not conclusive, however long the server asks to delay the
             // next one.

@@ -3,17 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{ReplicaState, ReplicaStatus, Trouble, TroubleSubject};
+use smr_model::{ProblemSubject, ReplicaState, ReplicaStatus, ServiceKey, Trouble, TroubleSubject};
 use smr_wire::RouteView;
 
 use super::{
     ClusterView, Condition, Evaluation, PATIENCE, Urgency, argument, replicas::Dependencies,
-    service_of, some_of,
+    some_of,
 };
-
-pub(super) fn alert_name(service: &str) -> String {
-    format!("site/{service}")
-}
 
 /// What all nodes report about the routes of one service.
 struct Failure<'a> {
@@ -37,11 +33,11 @@ impl ClusterView {
         let dependencies = Dependencies::new(&self.replicas);
 
         for (service, failure) in failures {
-            let Some((group, name)) = service.split_once('/') else { continue };
-            let object = alert_name(service);
+            let ServiceKey { group, name } = &service;
+            let object = ProblemSubject::Site(service.clone());
 
             let own =
-                self.replicas.iter().filter(|it| it.key.group == group && it.key.name == name);
+                self.replicas.iter().filter(|it| it.key.group == *group && it.key.name == *name);
             let wanted: Vec<_> = own.filter(|replica| is_wanted(replica)).collect();
             // A stopped service is meant to fail.
             if wanted.is_empty() && !failure.is_external {
@@ -49,11 +45,11 @@ impl ClusterView {
             }
 
             let routes = some_of(&failure.routes);
-            let cause =
-                cause(evaluation, service, &wanted, &dependencies).filter(|_| !failure.is_external);
+            let cause = cause(evaluation, &service, &wanted, &dependencies)
+                .filter(|_| !failure.is_external);
             if let Some(cause) = cause.and_then(|it| evaluation.conditions.get_mut(&it)) {
                 cause.reason += &format!("; visitors of {routes} get errors");
-                cause.services.insert(service.to_owned());
+                cause.services.insert(service);
                 (cause.urgency, cause.is_warning) = (Urgency::Failed, false);
                 evaluation.covered.insert(object);
                 continue;
@@ -74,7 +70,7 @@ impl ClusterView {
             );
             let mut needed = wanted.first().into_iter().flat_map(|it| dependencies.needed_by(it));
             if let Some(stopped) = needed.find(|it| it.state == ReplicaState::Stopped) {
-                reason += &format!("; its dependency `{}` is stopped", service_of(&stopped.key));
+                reason += &format!("; its dependency `{}` is stopped", stopped.key.service());
             }
 
             let help = if failure.is_external {
@@ -83,7 +79,7 @@ impl ClusterView {
                 format!("smrctl logs {} --since 10m --tail 50", argument(group, name))
             };
             let condition = Condition::new("failing", reason, help, failure.trouble.since);
-            evaluation.conditions.insert(object, condition.of_service(group, name));
+            evaluation.conditions.insert(object, condition.of_service(service));
         }
     }
 
@@ -91,7 +87,7 @@ impl ClusterView {
         &self,
         evaluation: &mut Evaluation,
         now: Timestamp,
-    ) -> BTreeMap<&str, Failure<'_>> {
+    ) -> BTreeMap<ServiceKey, Failure<'_>> {
         let nodes = self.reporting_nodes(evaluation, now);
         let mut failures = BTreeMap::new();
 
@@ -99,8 +95,9 @@ impl ClusterView {
             let TroubleSubject::Route { service, route, is_external } = &trouble.subject else {
                 continue;
             };
+            let Ok(service) = service.parse::<ServiceKey>() else { continue };
 
-            let failure = failures.entry(service.as_str()).or_insert(Failure {
+            let failure = failures.entry(service).or_insert(Failure {
                 routes: BTreeSet::new(),
                 nodes: BTreeSet::new(),
                 trouble,
@@ -114,7 +111,7 @@ impl ClusterView {
     }
 }
 
-fn is_wanted(replica: &ReplicaStatus) -> bool {
+pub(super) fn is_wanted(replica: &ReplicaStatus) -> bool {
     !matches!(replica.state, ReplicaState::Stopped | ReplicaState::Scheduled | ReplicaState::Delete)
 }
 
@@ -134,12 +131,12 @@ fn start_deadline(replicas: &[&ReplicaStatus], trouble: &Trouble) -> Option<Time
 
 /// Returns the problem that explains why a service fails its visitors: one of its guard or its network,
 /// of all its replicas, or of all replicas of a dependency.
-fn cause<'a>(
+pub(super) fn cause<'a>(
     evaluation: &Evaluation,
-    service: &str,
+    service: &ServiceKey,
     replicas: &[&'a ReplicaStatus],
     dependencies: &Dependencies<'a>,
-) -> Option<String> {
+) -> Option<ProblemSubject> {
     let problem_of = |replica: &ReplicaStatus| {
         let mut conditions = evaluation.conditions.iter();
         conditions.find(|(_, it)| it.replicas.contains(&replica.key)).map(|(object, _)| object)
@@ -153,7 +150,7 @@ fn cause<'a>(
     for dependency in
         replicas.first().into_iter().flat_map(|replica| dependencies.needed_by(replica))
     {
-        needed.entry(service_of(&dependency.key)).or_default().push(dependency);
+        needed.entry(dependency.key.service()).or_default().push(dependency);
     }
 
     let mut conditions = evaluation.conditions.iter();
@@ -165,12 +162,11 @@ fn cause<'a>(
         .cloned()
 }
 
-fn guard_condition(route: &RouteView, now: Timestamp) -> (String, Condition) {
+fn guard_condition(route: &RouteView, now: Timestamp) -> (ProblemSubject, Condition) {
     let RouteView { host, path, object, problem, .. } = route;
     let reason = format!("{host}{path} answers 503: {}", problem.as_deref().unwrap_or_default());
 
     let condition = Condition::new("unavailable", reason, "smrctl get routes", now);
-    let condition =
-        Condition { cuts_traffic: true, ..condition.of_service(&object.group, &object.name) };
-    (format!("guard/{}/{}", object.group, object.name), condition)
+    let condition = Condition { cuts_traffic: true, ..condition.of_service(object.service()) };
+    (ProblemSubject::Guard(object.service()), condition)
 }

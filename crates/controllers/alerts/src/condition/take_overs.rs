@@ -1,6 +1,7 @@
 //! Conditions of projects that an earlier release has taken over.
 
 use smr_control::OpenedPorts;
+use smr_model::ProblemSubject;
 
 use super::{ClusterView, Condition, Evaluation, argument, some_of};
 
@@ -13,7 +14,7 @@ impl ClusterView {
     }
 }
 
-fn condition(OpenedPorts { service, ports, since }: &OpenedPorts) -> (String, Condition) {
+fn condition(OpenedPorts { service, ports, since }: &OpenedPorts) -> (ProblemSubject, Condition) {
     let (group, name) = (&service.group, &service.name);
     let reason = format!(
         "its take-over has opened {} on every node, where the firewall of its server does not apply; give each \
@@ -23,13 +24,13 @@ fn condition(OpenedPorts { service, ports, since }: &OpenedPorts) -> (String, Co
 
     let help = format!("smrctl ps {}", argument(group, name));
     let condition = Condition::new("open port", reason, help, *since).warning_if(true);
-    (format!("guard/{group}/{name}/take-over"), condition.of_service(group, name))
+    (ProblemSubject::OpenedPorts(service.service()), condition.of_service(service.service()))
 }
 
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
-    use smr_model::{Kind, ObjectKey};
+    use smr_model::{Kind, ObjectKey, ServiceKey};
 
     use super::*;
 
@@ -39,7 +40,7 @@ mod tests {
         let ports = vec!["5432".to_owned()];
         let (_, found) = condition(&OpenedPorts { service, ports, since: Timestamp::UNIX_EPOCH });
 
-        assert!(found.services.contains("shop/db"));
+        assert!(found.services.contains(&ServiceKey::new("shop", "db")));
         for part in ["port 5432", "`mode: host`", "`mode: ingress`"] {
             assert!(found.reason.contains(part), "{}", found.reason);
         }

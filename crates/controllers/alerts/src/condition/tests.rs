@@ -4,7 +4,8 @@ mod causes;
 
 use serde_json::json;
 use smr_model::{
-    Availability, DiskState, Health, NodeHealth, Reason, ReasonCode, Rollout, RolloutState,
+    Availability, DiskState, Health, NodeHealth, Reason, ReasonCode, ReplicaState, Rollout,
+    RolloutState,
 };
 use smr_wire::GitopsState;
 
@@ -90,11 +91,11 @@ fn failing_and_waiting_replicas_are_detected() {
     let found = view.evaluate(&BTreeSet::new(), now()).conditions;
     let shown = ["backoff", "pending", "failed"];
     assert_eq!(found.values().map(|it| it.state.as_str()).collect::<Vec<_>>(), shown);
-    let crashed = &found["containers/shop/shop-web-2"];
+    let crashed = &found[&ProblemSubject::from("containers/shop/shop-web-2")];
     assert_eq!(crashed.help, "smrctl logs shop/web-2");
     assert_eq!(crashed.reason, "exit code 137, six times in a row");
     assert_eq!(
-        [found["containers/shop/shop-web-3"].urgency, crashed.urgency],
+        [found[&ProblemSubject::from("containers/shop/shop-web-3")].urgency, crashed.urgency],
         [Urgency::Waiting, Urgency::Failed]
     );
 }
@@ -110,7 +111,7 @@ fn a_down_node_is_one_alert_that_lists_its_replicas() {
     let found = view.evaluate(&BTreeSet::new(), now()).conditions;
     assert_eq!(found.len(), 1);
     assert_eq!(
-        found["node/node-2"].reason,
+        found[&ProblemSubject::from("node/node-2")].reason,
         "no response for 5 s; 2 replicas are waiting for it: shop-web-1, shop-web-2"
     );
     view.nodes[1].availability = Availability::Drain;
@@ -154,7 +155,8 @@ fn failing_or_drifted_repositories_are_detected() {
     let view = ClusterView { gitops, ..ClusterView::default() };
     assert_eq!(objects(&view), ["gitops/shop/b drifted", "gitops/shop/c git_invalid"]);
     assert_eq!(
-        view.evaluate(&BTreeSet::new(), now()).conditions["gitops/shop/b"].urgency,
+        view.evaluate(&BTreeSet::new(), now()).conditions[&ProblemSubject::from("gitops/shop/b")]
+            .urgency,
         Urgency::Waiting
     );
 }
@@ -333,12 +335,21 @@ fn a_low_or_full_disk_has_an_alert_of_its_own() {
     let mut view = ClusterView { nodes, ..ClusterView::default() };
     down(&mut view.nodes[1]);
     assert_eq!(objects(&view), ["disk/node-2 low", "disk/node-3 full", "node/node-2 down"]);
-    let found = view.evaluate(&["disk/node-1".to_owned()].into(), now());
+    let found = view.evaluate(&[ProblemSubject::from("disk/node-1")].into(), now());
     assert!(found.removed.is_empty(), "it resolves after the quiet time");
     assert_eq!(
-        found.conditions["disk/node-3"].reason,
+        found.conditions[&ProblemSubject::from("disk/node-3")].reason,
         "Docker's disk has 5 MiB of 900 MiB free; the node gets no new replicas"
     );
+}
+
+#[test]
+fn a_repaired_host_resolves_and_only_a_removed_one_is_removed() {
+    let view = ClusterView { nodes: vec![node(1, |_| ())], ..ClusterView::default() };
+    let [repaired, gone] = ["host/node-1", "host/node-2"].map(ProblemSubject::from);
+
+    let removed = view.evaluate(&[repaired, gone.clone()].into(), now()).removed;
+    assert_eq!(removed, BTreeSet::from([gone]));
 }
 
 #[test]

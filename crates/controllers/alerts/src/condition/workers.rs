@@ -2,14 +2,18 @@
 
 use jiff::Timestamp;
 use smr_cluster_admin::{Exposure, Obstacle};
+use smr_model::ProblemSubject;
 
 use super::{Condition, Urgency, some_of};
 
-/// Returns the name of the alert, and its condition.
-pub(super) fn exposure_condition(exposure: &Exposure, now: Timestamp) -> (String, Condition) {
+/// Returns the subject of the alert, and its condition.
+pub(super) fn exposure_condition(
+    exposure: &Exposure,
+    now: Timestamp,
+) -> (ProblemSubject, Condition) {
     let (name, condition) = match exposure {
         Exposure::Trusted { node, obstacle } => {
-            (format!("trust/{node}"), trusted_condition(node, obstacle.as_ref(), now))
+            (ProblemSubject::Trust(node.clone()), trusted_condition(node, obstacle.as_ref(), now))
         }
         Exposure::Authority { nodes, certificates } => {
             let ended = if certificates.is_empty() {
@@ -26,7 +30,7 @@ pub(super) fn exposure_condition(exposure: &Exposure, now: Timestamp) -> (String
                 some_of(nodes)
             );
             let condition = Condition::new("exposed", reason, "smrctl cert rotate-ca", now);
-            ("trust/certificate/authority".to_owned(), condition)
+            (ProblemSubject::ExposedAuthority, condition)
         }
     };
     (name, Condition { urgency: Urgency::MayPass, ..condition.warning_if(true) })

@@ -20,7 +20,8 @@ fn wrong(waits: bool) -> Condition {
 }
 
 fn evaluation(objects: &[&str]) -> Evaluation {
-    let conditions = objects.iter().map(|object| ((*object).to_owned(), wrong(false))).collect();
+    let conditions =
+        objects.iter().map(|object| (ProblemSubject::from(*object), wrong(false))).collect();
     Evaluation { conditions, ..Evaluation::default() }
 }
 
@@ -64,7 +65,28 @@ fn an_alert_is_sent_once_when_it_fires_and_once_when_it_resolves() {
     assert_eq!(it.send(265), (0, 1));
     assert_eq!(it.send(300), (0, 0));
     it.look(260 + 3600, &[]);
-    assert_eq!(it.alert_state.unsaved_changes(), [("a", None)], "and forgotten");
+    assert_eq!(
+        it.alert_state.unsaved_changes(),
+        [(&ProblemSubject::from("a"), None)],
+        "and forgotten"
+    );
+}
+
+#[test]
+fn an_alert_is_marked_as_recovering_while_its_cause_is_gone() {
+    let mut it = Story::new();
+    it.look(0, &["a"]);
+    let mut stored_after = |second, objects: &[&str]| {
+        it.alert_state.mark_saved();
+        it.look(second, objects);
+        it.alert_state.unsaved_changes()[0].1.map(|it| (it.recovering, it.ended.is_some()))
+    };
+
+    assert_eq!(stored_after(10, &["a"]), Some((false, false)));
+    assert_eq!(stored_after(20, &[]), Some((true, false)));
+    assert_eq!(stored_after(30, &["a"]), Some((false, false)));
+    assert_eq!(stored_after(40, &[]), Some((true, false)));
+    assert_eq!(stored_after(100, &[]), Some((false, true)));
 }
 
 #[test]
@@ -75,8 +97,10 @@ fn brief_conditions_never_fire_and_waiting_ones_get_more_time() {
     it.look(20, &["a"]);
     it.look(29, &[]);
     assert!(it.alert_state.unsaved_changes().is_empty());
-    let waits =
-        Evaluation { conditions: [("w".to_owned(), wrong(true))].into(), ..Evaluation::default() };
+    let waits = Evaluation {
+        conditions: [(ProblemSubject::from("w"), wrong(true))].into(),
+        ..Evaluation::default()
+    };
     let mut follow = |second| it.alert_state.evaluate(&waits, &[], &TIMING, at(second));
     follow(40);
     assert_eq!(follow(99), Some(at(100)));
@@ -153,10 +177,10 @@ proptest! {
     fn no_notification_is_lost_or_repeated(steps in proptest::collection::vec(step(), 0..60)) {
         const OBJECTS: [&str; 3] = ["a", "b", "c"];
         let mut it = Story::new();
-        let mut stored: BTreeMap<String, Alert> = BTreeMap::new();
+        let mut stored: BTreeMap<ProblemSubject, Alert> = BTreeMap::new();
         let mut is_wrong = [false; 3];
         // The receiver's view of each alert, and the number of duplicates it got.
-        let mut believed: BTreeMap<String, bool> = BTreeMap::new();
+        let mut believed: BTreeMap<ProblemSubject, bool> = BTreeMap::new();
         let (mut repeated, mut excused) = (0, 0);
         let mut now = 0;
         let last = [
@@ -185,7 +209,7 @@ proptest! {
             let mut save = |alert_state: &mut AlertState| {
                 for (object, alert) in alert_state.unsaved_changes() {
                     match alert {
-                        Some(alert) => drop(stored.insert(object.to_owned(), alert.clone())),
+                        Some(alert) => drop(stored.insert(object.clone(), alert.clone())),
                         None => drop(stored.remove(object)),
                     }
                 }
@@ -217,7 +241,7 @@ proptest! {
             }
         }
         for (index, object) in OBJECTS.iter().enumerate() {
-            let believes = believed.get(*object).copied().unwrap_or(false);
+            let believes = believed.get(&ProblemSubject::from(*object)).copied().unwrap_or(false);
             prop_assert_eq!(believes, is_wrong[index], "{}", object);
         }
         prop_assert!(repeated <= excused, "{} repeated, {} excused", repeated, excused);

@@ -56,8 +56,12 @@ impl Tracker {
         now: Timestamp,
     ) -> NodeTroubles {
         for (subject, message) in seen {
-            // A second writer is no passing fault, and every second of it can damage data.
-            let is_urgent = matches!(subject, TroubleSubject::SecondWriter { .. });
+            // A second writer is no passing fault, and every second of it can damage data. A control
+            // port is only observed as closed after it has been tried for a while.
+            let is_urgent = matches!(
+                subject,
+                TroubleSubject::SecondWriter { .. } | TroubleSubject::ControlPort { .. }
+            );
             let begins_after = if is_urgent { Duration::ZERO } else { BEGINS_AFTER };
 
             let tracked = self.0.entry(subject).or_insert(Tracked {

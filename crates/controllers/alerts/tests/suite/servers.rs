@@ -221,9 +221,15 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) async fn start() -> Self {
+        Self::start_with(|_| ()).await
+    }
+
+    pub(crate) async fn start_with(configure: fn(&mut smr_store::Options)) -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let dir = TempDir::new().unwrap();
-        let store = Store::open(smr_store::Options::new(dir.path().join("store"))).await.unwrap();
+        let mut options = smr_store::Options::new(dir.path().join("store"));
+        configure(&mut options);
+        let store = Store::open(options).await.unwrap();
         store.leadership().wait_for(|it| it.is_me && it.ready).await.unwrap();
         let options = Options { node_id: 1, node_name: "node-1".to_owned() };
         Self { control: Control::new(store, DataKey::from_bytes(&[7; 32]), options), dir }

@@ -126,6 +126,24 @@ async fn an_alert_resolves_as_soon_as_its_replica_is_removed() {
     second.abort();
 }
 
+#[tokio::test]
+async fn a_single_server_that_cannot_write_lists_that_and_notifies_its_receivers() {
+    let (address, mut received) = web(|_| answer("200 OK", "ok")).await;
+    let node = Node::start_with(|options| options.min_free_bytes = u64::MAX / 2).await;
+    let alerting = node.alerting(&format!(
+        "[alerts]\nafter = \"1s\"\n\
+         [alerts.receivers]\nops = {{ type = \"webhook\", url = \"http://{address}/\" }}\n"
+    ));
+    let notifying = alerting.clone();
+    let task = tokio::spawn(async move { notifying.notify_while_unwritable().await });
+
+    let begun = received.next().await;
+    assert!(begun.contains("\"title\":\"store/node-1: disk full\""), "{begun}");
+    let problems = alerting.problems().await.unwrap();
+    assert!(problems.iter().map(|it| it.object.to_string()).eq(["store/node-1"]), "{problems:?}");
+    task.abort();
+}
+
 fn spec(kind: &str, url: String) -> ReceiverSpec {
     ReceiverSpec { kind: kind.to_owned(), url: Secret::new(url), ..ReceiverSpec::default() }
 }
@@ -134,7 +152,14 @@ fn spec(kind: &str, url: String) -> ReceiverSpec {
 async fn wait_for_problems(node: &Node, alerting: &Alerting, expected: &[&str]) {
     let mut changes =
         smr_control::Reflector::new(node.control.store(), [smr_keyspace::own_range()]);
-    while !alerting.problems().await.unwrap().iter().map(|it| &it.object).eq(expected) {
+    while !alerting
+        .problems()
+        .await
+        .unwrap()
+        .iter()
+        .map(|it| it.object.to_string())
+        .eq(expected.iter().copied())
+    {
         changes.changed().await;
     }
 }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use serde::Serialize;
 use smr_model::{
-    Availability, Event, Health, Kind, ObjectKey, ReplicaState, ReplicaStatus, Serving,
-    docker_names::GROUP,
+    Availability, Event, Health, Kind, ObjectKey, ProblemScope, ProblemSubject, ReplicaState,
+    ReplicaStatus, ServiceKey, Serving, docker_names::GROUP,
 };
 use smr_wire::{Alert, NodeView, Object, PastUsage, RouteView, VolumeView};
 
@@ -65,7 +65,7 @@ pub(super) struct Report {
 
 #[derive(Serialize)]
 pub(super) struct Problem {
-    pub(super) object: String,
+    pub(super) object: ProblemSubject,
     /// For a replica: `PROJECT/SERVICE-INDEX`.
     #[serde(skip)]
     pub(super) short_name: Option<String>,
@@ -76,9 +76,9 @@ pub(super) struct Problem {
 }
 
 impl Problem {
-    pub(super) fn new(object: &str, state: &str, reason: String, help: &str) -> Self {
+    pub(super) fn new(object: ProblemSubject, state: &str, reason: String, help: &str) -> Self {
         Self {
-            object: object.to_owned(),
+            object,
             short_name: None,
             state: state.to_owned(),
             reason,
@@ -130,7 +130,7 @@ impl Report {
             let name = if key.group == GROUP && !docker_name.is_empty() {
                 docker_name.clone()
             } else {
-                format!("{}/{}", key.group, key.name)
+                key.service().to_string()
             };
             view.services.extend(
                 [key.name.clone(), key.generated_name()]
@@ -154,7 +154,7 @@ impl Report {
         if let Some(project) = project.filter(|_| items.is_empty()) {
             let reason = "they were removed, or never applied".to_owned();
             problems.push(Problem::new(
-                project,
+                ProblemSubject::Other(project.to_owned()),
                 "no services",
                 reason,
                 &format!("smrctl audit {project}"),
@@ -219,30 +219,47 @@ impl View<'_> {
     }
 
     fn problems(&self) -> Vec<Problem> {
-        let Facts { problems, routes, replicas, .. } = self.facts;
-        let routes = routes.iter().filter(|it| self.includes(&it.object.group, &it.object.name));
-        let replicas = replicas.iter().filter(|it| self.includes(&it.key.group, &it.key.name));
-        let is_selected = |service: &String| {
-            service.split_once('/').is_some_and(|(group, name)| self.includes(group, name))
-        };
-        let is_own = |alert: &&Alert| match alert.object.split('/').collect::<Vec<_>>()[..] {
-            _ if self.selection.is_none() || alert.services.iter().any(is_selected) => true,
-            [_, group, name, ..] => self.includes(group, name),
-            ["route", host] => routes.clone().any(|it| it.host == host),
-            _ => replicas.clone().any(|it| it.node == alert.node),
-        };
         let names = crate::names::by_resource(&self.facts.replicas);
-        let alerts = problems.iter().filter(is_own).map(|it| {
-            let name = names.get(&it.object).map(|name| format!("`{name}`: ")).unwrap_or_default();
-            let replica =
-                it.replicas.iter().find(|key| key.group != GROUP && key.to_string() == it.object);
+
+        let problems = self.facts.problems.iter().filter(|it| self.concerns(it)).map(|it| {
+            let name = names.get(&it.object.to_string());
+            let name = name.map(|name| format!("`{name}`: ")).unwrap_or_default();
+            let short_name = match &it.object {
+                ProblemSubject::Replica(key) if key.group != GROUP => {
+                    Some(format!("{}-{}", key.service(), key.index))
+                }
+                _ => None,
+            };
             Problem {
-                short_name: replica.map(|key| format!("{}/{}-{}", key.group, key.name, key.index)),
+                short_name,
                 since: Some(it.since),
-                ..Problem::new(&it.object, &it.state, name + &it.reason, &it.help)
+                ..Problem::new(it.object.clone(), &it.state, name + &it.reason, &it.help)
             }
         });
-        alerts.collect()
+        problems.collect()
+    }
+
+    fn concerns(&self, problem: &Alert) -> bool {
+        let Facts { routes, replicas, .. } = self.facts;
+        let is_affected = problem.services.iter().any(|it| self.includes(&it.group, &it.name));
+        if self.selection.is_none() || is_affected {
+            return true;
+        }
+
+        match problem.object.scope() {
+            ProblemScope::Everything => true,
+            ProblemScope::Administration => false,
+            ProblemScope::Node(node) => replicas
+                .iter()
+                .any(|it| it.node == node && self.includes(&it.key.group, &it.key.name)),
+            ProblemScope::Project(group) => {
+                matches!(self.selection, Some(Selection::Project(project)) if project == group)
+            }
+            ProblemScope::Object { group, name } => self.includes(group, name),
+            ProblemScope::Host(host) => routes
+                .iter()
+                .any(|it| it.host == host && self.includes(&it.object.group, &it.object.name)),
+        }
     }
 
     fn recent(&self) -> Vec<Incident> {
@@ -302,8 +319,9 @@ impl View<'_> {
     /// Returns one incident for each service that answered requests with a 5xx status.
     fn server_errors(&self) -> Vec<Incident> {
         let errors = self.facts.errors.series.iter().filter_map(|(name, periods)| {
-            let (group, name) =
-                name.split_once('/').filter(|(group, name)| self.includes(group, name))?;
+            let service = name.parse::<ServiceKey>().ok();
+            let ServiceKey { group, name } =
+                service.filter(|it| self.includes(&it.group, &it.name))?;
             let [first, last] = [periods.first()?.time, periods.last()?.time.saturating_add(300)]
                 .map(|it| Timestamp::from_second(it).unwrap_or_default());
             let (errors, requests) = periods.iter().fold((0, 0), |sum, it| {
@@ -319,7 +337,7 @@ impl View<'_> {
             let first =
                 first.checked_add(jiff::SignedDuration::from_mins(5)).ok()?.min(self.facts.now);
             Some(Incident {
-                subject: self.service(group, name),
+                subject: self.service(&group, &name),
                 text,
                 first,
                 last,

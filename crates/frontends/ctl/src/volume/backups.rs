@@ -39,7 +39,7 @@ fn named(mut all: Vec<ReplicaStatus>, text: &str) -> Result<Vec<ReplicaStatus>, 
     all.retain(|it| is_named(&it.key));
 
     // A service wins over a replica of another one that has the same short name.
-    let service = |it: &ReplicaStatus| format!("{}/{}", it.key.group, it.key.name);
+    let service = |it: &ReplicaStatus| it.key.service().to_string();
     if all.iter().any(|it| service(it) == short) {
         all.retain(|it| service(it) == short);
     }
@@ -187,10 +187,8 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
     let (replica, name, exists) = &data_owner(&client, &args.replica).await?;
     let mut request = request(replica, args.from.as_deref());
     let found = snapshots(settings, &client, &request).await?;
-    let source = request
-        .from
-        .split_once('/')
-        .map(|(group, name)| ReplicaKey::new(group, name, replica.index));
+    let source = request.from.parse::<smr_model::ServiceKey>().ok();
+    let source = source.map(|it| ReplicaKey::new(it.group, it.name, replica.index));
     let chosen = smr_backups::choose(
         &found,
         &source.as_ref().unwrap_or(replica).generated_name(),

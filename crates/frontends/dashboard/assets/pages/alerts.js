@@ -2,7 +2,7 @@
 
 import { testAlerts } from "../actions.js";
 import { h } from "../dom.js";
-import { alertState, delivery, subjectOf } from "../health.js";
+import { alertState, delivery } from "../health.js";
 import { matches, natural } from "../model.js";
 import { ago, button, command, find, nameOf, nothing, pill, subjectLink, table } from "../parts.js";
 import { prose } from "../prose.js";
@@ -20,7 +20,7 @@ export function alerts({ query }, known) {
   const receivers = polled("alerts")?.receivers;
   const all = [...lists.alerts.values()].sort((one, other) => natural(one.object, other.object));
   const found = all.filter((alert) => {
-    const { kind, group, name } = subjectOf(alert);
+    const { kind, group, name } = alert.subject;
     return matches(text, alert.object, Object.values(nameOf(kind, group, name)).join("/"), alert.node, alertState(alert).state, alert.reason);
   });
   return [
@@ -41,9 +41,9 @@ export function alerts({ query }, known) {
   ];
 }
 
-/** @param {Api.Alert} alert @param {Api.AlertReceiver[] | null | undefined} receivers */
+/** @param {import("../health.js").Alert} alert @param {Api.AlertReceiver[] | null | undefined} receivers */
 function row(alert, receivers) {
-  const [subject, { level, state }] = [subjectOf(alert), alertState(alert)];
+  const [subject, { level, state }] = [alert.subject, alertState(alert)];
   const notified = (/** @type {Api.AlertReceiver} */ receiver) => {
     const { level, state } = delivery(alert, receiver);
     return h("div", { key: receiver.name, class: "notified" }, pill(level, state), ` ${receiver.name}`);
@@ -56,7 +56,8 @@ function row(alert, receivers) {
       pill(level, state),
       ago(alert.since),
       // The route's own page shows more than the suggested command.
-      [prose(alert.reason), subject.kind !== "routes" && command(alert.help)],
+      alert.recovering ? prose(`its cause has ended; it was \`${alert.state}\``)
+        : [prose(alert.reason), subject.kind !== "routes" && command(alert.help)],
       receivers?.length === 0 ? h("span", { class: "dim" }, "no receivers") : receivers?.map(notified),
     ],
   };

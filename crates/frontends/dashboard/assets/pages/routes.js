@@ -56,7 +56,8 @@ export function routeLink(route, hasTls) {
 
 /** Renders the state of a host's certificate. @param {string} host @param {Api.RouteCertificate} certificate @param {number} now */
 export function certificateOf(host, certificate, now) {
-  const { level, state, text } = certificateState(certificate, lists.alerts.get(`route/${host}`), now);
+  const alert = [...lists.alerts.values()].find(({ subject }) => subject.kind === "routes" && subject.name === host);
+  const { level, state, text } = certificateState(certificate, alert, now);
   return [pill(level, state), text && [" ", prose(text)]];
 }
 

@@ -47,10 +47,7 @@ fn a_route_that_fails_on_several_nodes_is_one_problem_of_its_service() {
     let problem =
         only_problem(&cluster(vec![replica("web", 1, 2, ReplicaState::Running)], &reports));
 
-    assert_eq!(
-        (&*problem.object, &problem.services[..]),
-        ("site/shop/web", &["shop/web".to_owned()][..])
-    );
+    assert_eq!(json!([problem.object, problem.services]), json!(["site/shop/web", ["shop/web"]]));
     assert_eq!(
         problem.reason,
         "nearly all requests to shop.test fail on node-1, node-3: what it saw"
@@ -100,7 +97,7 @@ fn a_failing_route_is_part_of_the_problem_of_all_its_replicas_or_of_its_database
 
     let problem =
         only_problem(&with(vec![replica("db", 1, 2, Backoff), depending("web", Running, "db")]));
-    assert_eq!(problem.services, ["shop/db", "shop/web"]);
+    assert_eq!(json!(problem.services), json!(["shop/db", "shop/web"]));
 
     let view = with(vec![replica("web", 1, 1, Backoff), replica("web", 2, 2, Running)]);
     assert_eq!(objects(&view), ["containers/shop/shop-web-1 backoff", "site/shop/web failing"]);
@@ -113,7 +110,7 @@ fn a_node_behind_a_firewall_is_one_problem_whoever_reports_it() {
     let mut view = cluster(vec![replica("web", 1, 2, ReplicaState::Running)], &reports);
 
     let problem = only_problem(&view);
-    assert_eq!(problem.object, "link/node-2");
+    assert_eq!(problem.object.to_string(), "link/node-2");
     assert!(
         problem.reason.contains("on node-2 with those on node-1, node-3"),
         "{}",
@@ -122,7 +119,7 @@ fn a_node_behind_a_firewall_is_one_problem_whoever_reports_it() {
     assert!(problem.reason.ends_with("visitors of shop.test get errors"), "{}", problem.reason);
 
     down(&mut view.nodes[1]);
-    assert_eq!(only_problem(&view).object, "node/node-2");
+    assert_eq!(only_problem(&view).object.to_string(), "node/node-2");
 }
 
 #[test]
@@ -137,7 +134,7 @@ fn what_a_node_saw_while_it_was_away_does_not_count_when_it_returns() {
 
     let evaluation = view.evaluate(&BTreeSet::new(), now());
     assert_eq!((evaluation.conditions.len(), evaluation.expires_at), (0, Some(at(30))));
-    assert_eq!(only_problem(&view).object, "link/node-2", "it has lasted");
+    assert_eq!(only_problem(&view).object.to_string(), "link/node-2", "it has lasted");
 }
 
 #[test]
@@ -163,7 +160,10 @@ fn a_replica_that_waits_for_a_starting_or_failing_one_has_no_problem_of_its_own(
     };
 
     assert_eq!(objects(&behind(ReadinessCheck)), [""; 0]);
-    assert_eq!(only_problem(&behind(Backoff)).services, ["shop/api", "shop/db", "shop/web"]);
+    assert_eq!(
+        json!(only_problem(&behind(Backoff)).services),
+        json!(["shop/api", "shop/db", "shop/web"])
+    );
     assert!(
         objects(&behind(Stopped)).contains(&"containers/shop/shop-api-1 depends_failed".to_owned())
     );
@@ -215,4 +215,75 @@ fn a_good_backup_ends_the_problem_of_its_target() {
 
     assert_eq!(problems(at(-60)), ["job/shop/db/volume.snapshots failed"]);
     assert_eq!(problems(at(60)), [""; 0]);
+}
+
+/// Returns a replica whose route has worked.
+fn routed(index: u32, state: ReplicaState, alerts: bool) -> ReplicaStatus {
+    let exposure = json!({"routes": [{"host": "shop.test", "alerts": alerts}]});
+    ReplicaStatus {
+        exposure: Some(serde_json::from_value(exposure).unwrap()),
+        open_routes: [("shop.test".to_owned(), 80)].into(),
+        ..replica("web", index, 1, state)
+    }
+}
+
+fn problems_now(replicas: Vec<ReplicaStatus>) -> Vec<String> {
+    let problems = cluster(replicas, &[]).problems(Vec::new(), now());
+    problems.iter().map(|it| format!("{} {}", it.object, it.state)).collect()
+}
+
+#[test]
+fn a_route_that_has_lost_its_last_replica_is_a_problem_at_once() {
+    use ReplicaState::{Pending, ReadinessCheck, Running, Stopped};
+    let starting = routed(1, ReadinessCheck, true);
+    assert_eq!(problems_now(vec![starting.clone()]), ["site/shop/web down"]);
+    assert_eq!(
+        problems_now(vec![routed(1, Pending, true)]),
+        ["containers/shop/shop-web-1 pending"]
+    );
+
+    let serving = [("cluster".to_owned(), "10.0.0.2".to_owned())].into();
+    for (replicas, why) in [
+        (vec![starting.clone(), routed(2, Running, true)], "another one serves"),
+        (vec![ReplicaStatus { serving, ..starting.clone() }], "its previous container serves"),
+        (vec![ReplicaStatus { open_routes: BTreeMap::new(), ..starting }], "a first deploy"),
+        (vec![routed(1, Stopped, true)], "it is stopped"),
+        (vec![routed(1, ReadinessCheck, false)], "it has opted out"),
+    ] {
+        assert_eq!(problems_now(replicas), [""; 0], "{why}");
+    }
+}
+
+#[test]
+fn a_lost_route_is_sent_only_if_it_lasts_and_no_other_alert_explains_it() {
+    let sent = |state_at: fn(i64) -> ReplicaState| {
+        messages(|second| cluster(vec![routed(1, state_at(second), true)], &[]))
+    };
+
+    let update = |second| if second < 9 { ReplicaState::Start } else { ReplicaState::Running };
+    assert_eq!(sent(update), [""; 0]);
+    assert_eq!(sent(|_| ReplicaState::ReadinessCheck), ["60 begun site/shop/web"]);
+
+    let repaired = |second| match second {
+        5..300 => ReplicaState::Backoff,
+        0..5 | 300..310 => ReplicaState::Start,
+        _ => ReplicaState::Running,
+    };
+    assert_eq!(
+        sent(repaired),
+        ["15 begun containers/shop/shop-web-1", "360 ended containers/shop/shop-web-1"]
+    );
+}
+
+#[test]
+fn a_closed_control_port_is_a_problem_unless_its_node_is_down_or_has_just_started() {
+    let closed = TroubleSubject::ControlPort { node: 3 };
+    let mut view = cluster(Vec::new(), &[(1, closed.clone()), (2, closed)]);
+    assert_eq!(objects(&view), ["api/node-3 unreachable"]);
+
+    view.nodes[2].status.started_at = at(1);
+    assert_eq!([30, 31].map(|second| view.problems(Vec::new(), at(second)).len()), [0, 1]);
+
+    down(&mut view.nodes[2]);
+    assert_eq!(only_problem(&view).object, ProblemSubject::Node("node-3".to_owned()));
 }
