@@ -92,14 +92,14 @@ pub(crate) struct Process {
     /// The transaction to send next, and the earliest time for one.
     pub(crate) outbox: Option<Txn>,
     pub(crate) write_at: Ms,
-    pub(crate) run: Option<(RunKey, RunState)>,
+    pub(crate) run: Option<(RunKey, StartState)>,
     pub(crate) pauses: bool,
     /// When the one-off container ends that writes beside the replica.
     pub(crate) one_off_until: Option<Ms>,
 }
 
 /// How far the run of a process has got.
-pub(crate) enum RunState {
+pub(crate) enum StartState {
     Claiming(Task),
     /// It waits for its destination and for its access, until this time.
     Preparing(Task, Ms),

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, task::Poll};
 
 use smr_control::{Actor, is_rollback_unstored};
 use smr_keyspace::{RELEASES, };
-use smr_model::{Release, ReleaseState};
+use smr_model::{ProjectRelease, ReleaseState};
 use smr_pki::Role;
 use smr_wire::ApplyQuery;
 
@@ -249,7 +249,7 @@ impl Project {
     }
 
     /// Returns the file that is stored whole, if it can have been applied last.
-    fn last_file(&self, release: &Release) -> Result<File, String> {
+    fn last_file(&self, release: &ProjectRelease) -> Result<File, String> {
         let mirror = &self.world.nodes[&1].mirror;
         let members = mirror
             .objects
@@ -274,7 +274,7 @@ impl Project {
         found.ok_or_else(|| format!("{images:?} is not the file of the last apply: {release:?}"))
     }
 
-    fn has_ended(&self, file: &File, release: &Release) -> bool {
+    fn has_ended(&self, file: &File, release: &ProjectRelease) -> bool {
         let running = running(&self.world);
 
         if file.is_good() {
@@ -297,7 +297,7 @@ impl Project {
     }
 }
 
-fn release(node: &Node) -> Release {
+fn release(node: &Node) -> ProjectRelease {
     let row = smr_state::get(&node.state.view, &RELEASES.key(GROUP)).ok().flatten();
     row.and_then(|row| smr_keyspace::decode(&row).ok()).unwrap_or_default()
 }

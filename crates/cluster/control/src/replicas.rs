@@ -8,7 +8,7 @@ pub(crate) mod kept_files;
 pub mod log_lines;
 pub(crate) mod placement;
 pub(crate) mod report;
-pub(crate) mod runs;
+pub(crate) mod starts;
 pub(crate) mod stops;
 pub(crate) mod views;
 

@@ -44,7 +44,7 @@ pub(crate) struct ClusterView {
     pub(crate) troubles: BTreeMap<u64, NodeTroubles>,
     pub(crate) rollouts: Rollouts,
     /// The current release of each project, by group.
-    pub(crate) releases: BTreeMap<String, smr_model::Release>,
+    pub(crate) releases: BTreeMap<String, smr_model::ProjectRelease>,
     /// The leader's verdicts on the services that have failed or are paused.
     pub(crate) stopped: BTreeMap<ObjectKey, ReleaseStatus>,
     pub(crate) gitops: Vec<GitopsView>,

@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 pub use self::local_undos::LocalUndos;
 use self::{
     leases::Leases,
-    runner::{Release, Runner},
+    runner::{PendingApply, Runner},
 };
 use crate::other_nodes::{OtherNodes, forwarded_error};
 
@@ -154,7 +154,7 @@ impl NodeTakeOvers {
         Ok(())
     }
 
-    fn runner(&self, record: TakeOver, actor: Actor, release: Option<Release>) -> Runner {
+    fn runner(&self, record: TakeOver, actor: Actor, release: Option<PendingApply>) -> Runner {
         let is_undone = self.local_undos.contains(&record.name);
         Runner {
             control: self.control().clone(),
@@ -199,7 +199,7 @@ impl NodeTakeOvers {
         &self,
         record: TakeOver,
         actor: Actor,
-        release: Option<Release>,
+        release: Option<PendingApply>,
     ) -> Result<(), ApiError> {
         let claim = self.claim(&record.name).ok_or_else(|| in_progress(&record.name))?;
         let runner = self.runner(record, actor, release);
@@ -274,7 +274,7 @@ impl TakeOvers for NodeTakeOvers {
 
         let view = TakeOverView { plan: lines, warnings, ..record.view() };
         if !query.dry_run {
-            let release = Release { apply, timeout: Duration::from_secs(request.timeout_seconds) };
+            let release = PendingApply { apply, timeout: Duration::from_secs(request.timeout_seconds) };
             self.start(record, actor, Some(release)).await?;
         }
         Ok(view)

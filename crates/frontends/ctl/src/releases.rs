@@ -9,7 +9,7 @@ use smr_cli_runtime::{
     output::{Printer, Table, age},
     settings::Settings,
 };
-use smr_model::{Kind, ObjectKey, ObjectRef, Release};
+use smr_model::{Kind, ObjectKey, ObjectRef, ProjectRelease};
 use smr_wire::{AppliedRelease, Code, ProjectView};
 
 use crate::{DONE, Outcome, wait_state::ReadinessWait, waiting};
@@ -93,7 +93,7 @@ async fn wait(settings: &Settings, project: &ProjectView, limit: Duration) -> Re
     waiting::ready(settings, &settings.client()?, wait, &services, limit).await
 }
 
-fn print(settings: &Settings, releases: &[Release], output: Output) -> Outcome {
+fn print(settings: &Settings, releases: &[ProjectRelease], output: Output) -> Outcome {
     let printer = settings.printer;
     match output {
         Output::Json => printer.json(&releases)?,
@@ -104,7 +104,7 @@ fn print(settings: &Settings, releases: &[Release], output: Output) -> Outcome {
     Ok(DONE)
 }
 
-fn table(releases: &[Release], now: Timestamp) -> Table {
+fn table(releases: &[ProjectRelease], now: Timestamp) -> Table {
     let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
     let mut table = Table::new(["RELEASE", "AGE", "BY", "COMMIT", "CHANGED", "STATUS", "DETAILS"]);
 

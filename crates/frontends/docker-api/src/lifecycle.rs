@@ -14,7 +14,7 @@ use http::{Method, StatusCode};
 use smr_control::RelayBody;
 use smr_docker_spec::lifecycle::{SIGKILL, ends_container, signal_number, stop_options};
 use smr_model::{
-    Availability, EngineState, ReasonCode, ReplicaState, ReplicaStatus, RunRequest, RunStatus,
+    Availability, EngineState, ReasonCode, ReplicaState, ReplicaStatus, StartRequest, StartStatus,
     StopOptions,
     spec::{Reschedule, RestartPolicy},
 };
@@ -54,7 +54,7 @@ async fn start(call: Call, _: RelayBody) -> Reply {
         return Err(Failure::conflict("cannot start a paused container, try unpause instead"));
     }
     if container.spec().keep_container {
-        return call.start_same_container(&container, RunRequest::Start, Duration::ZERO).await;
+        return call.start_same_container(&container, StartRequest::Start, Duration::ZERO).await;
     }
     let (key, mut follower) = (&container.status.key, call.follow(&container)?);
     let name = key.generated_name();
@@ -77,7 +77,7 @@ async fn restart(call: Call, _: RelayBody) -> Reply {
     let container = call.find_for_change().await?;
     let grace = grace(&container, &options);
     if container.spec().keep_container {
-        return call.start_same_container(&container, RunRequest::Restart(options), grace).await;
+        return call.start_same_container(&container, StartRequest::Restart(options), grace).await;
     }
     let (before, mut follower) = (&container.status, call.follow(&container)?);
     call.control()
@@ -123,7 +123,7 @@ async fn kill(call: Call, _: RelayBody) -> Reply {
         // Disable restarts before sending the signal, or the node would restart the container.
         call.control()
             .replicas()
-            .request_run(&before.key, &RunRequest::NoRestart, &call.actor)
+            .request_start(&before.key, &StartRequest::NoRestart, &call.actor)
             .await?;
         let knows = |it: &ReplicaStatus| it.run.iter().any(|run| run.is_last);
         let status = follower.until(REPORT_TIMEOUT, &knows).await;
@@ -176,7 +176,7 @@ impl Call {
     /// yet.
     fn is_starting(&self, container: &Container) -> Result<bool, Failure> {
         let (spec, status) = (container.spec(), &container.status);
-        let (state, _) = self.control().replicas().run_state(&status.key)?;
+        let (state, _) = self.control().replicas().start_state(&status.key)?;
         Ok(spec.keep_container && state.has_pending_start(spec.manual_start, status.run.as_ref()))
     }
 
@@ -216,7 +216,7 @@ impl Call {
     async fn start_same_container(
         &self,
         container: &Container,
-        request: RunRequest,
+        request: StartRequest,
         grace: Duration,
     ) -> Reply {
         let (key, mut follower) = (&container.status.key, self.follow(container)?);
@@ -225,8 +225,8 @@ impl Call {
             return Err(loss.failure("start", container));
         }
         self.check_not_drained(container)?;
-        let state = self.control().replicas().request_run(key, &request, &self.actor).await?;
-        let is_handled = |run: &RunStatus| run.starts >= Some(state.starts);
+        let state = self.control().replicas().request_start(key, &request, &self.actor).await?;
+        let is_handled = |run: &StartStatus| run.starts >= Some(state.starts);
         if container.status.run.as_ref().is_some_and(is_handled) {
             return Ok(empty(StatusCode::NOT_MODIFIED));
         }
@@ -259,7 +259,7 @@ impl Call {
             let state = self
                 .control()
                 .replicas()
-                .request_run(key, &RunRequest::Stop(options), &self.actor)
+                .request_start(key, &StartRequest::Stop(options), &self.actor)
                 .await?;
             starts = Some(state.starts).filter(|starts| *starts > 0);
         } else {

@@ -348,13 +348,13 @@ impl Endpoints {
 
     /// Returns the networks of an object's containers.
     pub fn networks(&self, group: &str, name: &str) -> impl Iterator<Item = &str> {
-        let key = (group.to_owned(), name.to_owned());
+        let key = ServiceKey::new(group, name);
         self.objects.get(&key).into_iter().flatten().map(String::as_str)
     }
 
     /// Returns an object's aliases.
     pub fn aliases(&self, group: &str, name: &str) -> impl Iterator<Item = &str> {
-        let key = (group.to_owned(), name.to_owned());
+        let key = ServiceKey::new(group, name);
         self.aliases.get(&key).into_iter().flatten().map(String::as_str)
     }
 
@@ -409,7 +409,7 @@ impl Endpoints {
         group: &str,
         name: &str,
     ) -> impl Iterator<Item = (&str, Ipv4Addr)> {
-        let key = (group.to_owned(), name.to_owned());
+        let key = ServiceKey::new(group, name);
         let addresses = self.service_addresses.get(&key).into_iter().flat_map(|it| &it.addresses);
         addresses.map(|(network, address)| (network.as_str(), *address))
     }
@@ -420,7 +420,7 @@ impl Endpoints {
         group: &str,
         name: &str,
     ) -> impl Iterator<Item = (&str, Ipv4Addr)> {
-        let key = (group.to_owned(), name.to_owned());
+        let key = ServiceKey::new(group, name);
         self.service_addresses.get(&key).into_iter().flat_map(ServiceAddresses::routed)
     }
 
@@ -460,7 +460,7 @@ impl Endpoints {
         }
         let (mut custom_dns, mut default_dns) = (HashSet::new(), HashSet::new());
         for ((key, _), status) in self.statuses.iter().filter(|((_, node), _)| *node == self.me) {
-            let object = (key.group.clone(), key.name.clone());
+            let object = key.service();
             let set =
                 if self.with_dns.contains(&object) { &mut custom_dns } else { &mut default_dns };
             set.extend(status.addresses.values().filter_map(|it| it.parse::<IpAddr>().ok()));

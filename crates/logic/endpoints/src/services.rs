@@ -17,7 +17,7 @@ use smr_mesh::{
     ServiceView, SubnetKey, allocate_addresses,
 };
 use smr_model::{ServiceKey, 
-    FormerServiceAddresses, Kind, ObjectKey, Release, ServiceAddresses, spec::OVERLAY,
+    FormerServiceAddresses, Kind, ObjectKey, ProjectRelease, ServiceAddresses, spec::OVERLAY,
 };
 use smr_state::{Cache, CmpOp, Compare, Event, KeyValue, Revision, Txn};
 
@@ -153,7 +153,7 @@ impl Services {
     }
 
     /// Returns whether the change matters.
-    fn set_release(&mut self, group: String, release: &Release) -> bool {
+    fn set_release(&mut self, group: String, release: &ProjectRelease) -> bool {
         let displaced =
             release.orphans.iter().filter(|it| it.is_displaced && it.key.group == group);
         let renamed: BTreeMap<String, String> = displaced
@@ -170,7 +170,7 @@ impl Services {
     /// Returns whether the change matters.
     fn set_object(&mut self, object: ObjectKey, change: Change<'_>) -> bool {
         if service_of(&object).is_some() {
-            let service = (object.group, object.name);
+            let service = ServiceKey::new(object.group, object.name);
             let known = match Row::<Object>::new(change.written) {
                 Row::Deleted => return self.objects.remove(&service).is_some(),
                 row => ObjectInfo::new(row.readable().map(|it| it.definition.spec)),

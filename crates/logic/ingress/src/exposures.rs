@@ -10,7 +10,7 @@ use smr_keyspace::{
     CLUSTER_SETTINGS, Change, HEALTH, NODE_SETTINGS, OBJECTS, Row, STATUSES, STOPS, decode,
 };
 use smr_mesh::HostPort;
-use smr_model::{
+use smr_model::{ServiceKey, 
     Availability, ContainerFacts, DEFAULT_PREFIX, DownCause, Exposure, Health, IngressPort, Kind,
     PortMapping, ReplicaKey,
     spec::{Port, Route},
@@ -187,7 +187,7 @@ impl Exposures {
     /// Returns the ready replicas of existing objects, on nodes that are not down.
     fn serving(&self) -> impl Iterator<Item = (ServiceKey, &ExposedReplica)> {
         self.replicas.iter().filter_map(|((key, node), replica)| {
-            let name = (key.group.clone(), key.name.clone());
+            let name = key.service();
             let exists = self.objects.contains_key(&name) || self.unexposed.contains_key(&name);
             let is_serving = !replica.serving.is_empty() && !self.down.contains(node);
             (exists && is_serving).then_some((name, replica))
@@ -197,7 +197,7 @@ impl Exposures {
     /// Returns the stored statuses of an object's replicas, each with its node.
     pub(crate) fn replicas_of(
         &self,
-        (group, name): &ServiceKey,
+        ServiceKey { group, name }: &ServiceKey,
     ) -> impl Iterator<Item = (u64, &ExposedReplica)> {
         let key = |index| ReplicaKey::new(group, name, index);
         let replicas = self.replicas.range((key(0), 0)..=(key(u32::MAX), u64::MAX));
@@ -239,7 +239,7 @@ impl Exposures {
                 // Such objects are only stored: no node runs them, and their routes are not checked.
                 _ if object.prefix != DEFAULT_PREFIX => false,
                 Kind::Containers => {
-                    let name = (object.group, object.name);
+                    let name = ServiceKey::new(object.group, object.name);
                     let exposed = kv.and_then(parse_object);
                     let created = kv.filter(|_| exposed.is_none()).map(|kv| kv.create_revision);
                     let matters = replace(&mut self.unexposed, name.clone(), created)

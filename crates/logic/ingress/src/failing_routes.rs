@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use smr_model::TroubleSubject;
+use smr_model::{TroubleSubject, ServiceKey};
 
 use crate::Plan;
 
@@ -75,7 +75,7 @@ impl FailingRoutes {
                 continue;
             }
 
-            let (group, name) = &it.object;
+            let ServiceKey { group, name } = &it.object;
             let history = routes.entry((format!("{group}/{name}"), it.route.key())).or_default();
             history.backends.extend(it.backends.iter().map(|backend| backend.address));
             history.is_external = !it.route.uses_replicas();
@@ -277,7 +277,7 @@ mod tests {
             address: ([10, 0, 0, 1], *port).into(),
         };
         let route = RoutePlan {
-            object: ("shop".to_owned(), "web".to_owned()),
+            object: ServiceKey::new("shop", "web"),
             route: Route { host: "shop.test".to_owned(), alerts, ..Route::default() },
             backends: ports.iter().map(backend).collect(),
         };
@@ -428,7 +428,7 @@ mod tests {
     fn routes_that_opt_out_or_show_a_maintenance_page_never_fail() {
         assert_eq!(failing_period(|_| (0, 9), |_| plan(&[80], Some(false))), None);
 
-        let maintenance = [(("shop".to_owned(), "web".to_owned()), "Back soon".to_owned())];
+        let maintenance = [(smr_model::ServiceKey::new("shop", "web"), "Back soon".to_owned())];
         let stopped = |_| Plan { maintenance: maintenance.clone().into(), ..plan(&[], None) };
         assert_eq!(failing_period(|_| (0, 9), stopped), None);
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use smr_mesh::{HostPort, PortForwarding, Transport};
-use smr_model::{
+use smr_model::{ServiceKey, 
     ReplicaKey,
     spec::{ProxyProtocol, Route},
 };

@@ -10,7 +10,7 @@ use std::{
 
 use smr_endpoints::LocalEndpoints;
 use smr_mesh::{HostPort, NodeNumber, PortForwarding, PortTarget, PortTargets, Transport};
-use smr_model::{IngressPort, ReplicaKey};
+use smr_model::{ServiceKey, IngressPort, ReplicaKey};
 
 use crate::{
     exposures::{Exposures, },
@@ -190,7 +190,7 @@ impl Planner {
             v6.entry = Vec::new();
         }
         let forwarding = PortForwarding {
-            name: format!("{}/{}", name.0, name.1),
+            name: format!("{}/{}", name.group, name.name),
             v4,
             v6,
             has_affinity: port.has_affinity,
@@ -276,13 +276,13 @@ impl<'a> PortOwners<'a> {
         // A renamed service must not take its predecessor's clients before it can serve them.
         let serving = objects.iter().filter(|object| object.has_ready_replicas());
         let served: BTreeSet<_> = serving
-            .flat_map(|object| object.host_ports().into_iter().map(|host| (&object.name.0, host)))
+            .flat_map(|object| object.host_ports().into_iter().map(|host| (&object.name.group, host)))
             .collect();
 
         let mut claims = BTreeSet::new();
         for object in objects {
             for host in object.host_ports() {
-                if !object.has_ready_replicas() && served.contains(&(&object.name.0, host)) {
+                if !object.has_ready_replicas() && served.contains(&(&object.name.group, host)) {
                     continue;
                 }
                 let is_dropped = object.defined_port(host).is_none();
@@ -331,7 +331,7 @@ fn prefer_usable<'a>(
 /// A route with its object and the replicas that serve it.
 type ServedRoute<'a> = (&'a ServiceKey, smr_model::spec::Route, crate::releases::Targets<'a>);
 
-fn is_docker_container((group, name): &ServiceKey) -> bool {
+fn is_docker_container(ServiceKey { group, name }: &ServiceKey) -> bool {
     let key = smr_model::ObjectKey::new(smr_model::Kind::Containers, group, name);
     smr_model::docker_names::is_container_key(&key)
 }
@@ -382,7 +382,7 @@ fn object_of(key: &ReplicaKey) -> (&str, &str) {
     (&key.group, &key.name)
 }
 
-fn as_refs((group, name): &ServiceKey) -> (&str, &str) {
+fn as_refs(ServiceKey { group, name }: &ServiceKey) -> (&str, &str) {
     (group, name)
 }
 

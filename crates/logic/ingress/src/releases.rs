@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 use smr_mesh::HostPort;
-use smr_model::{Exposure, IngressPort, best_route, spec::Route};
+use smr_model::{ServiceKey, Exposure, IngressPort, best_route, spec::Route};
 use smr_state::Revision;
 
 use crate::{
@@ -28,11 +28,11 @@ pub(crate) struct Releases<'a> {
     pub(crate) created: Revision,
     /// The stored definition, if it has ports or routes.
     defined: Option<&'a ExposedObject>,
-    serving: Vec<Release<'a>>,
+    serving: Vec<ServiceRelease<'a>>,
 }
 
 /// The ready replicas that have the same ports and routes.
-struct Release<'a> {
+struct ServiceRelease<'a> {
     /// `None` for replicas on nodes of older versions, which get those of the stored definition.
     exposure: Option<&'a Exposure>,
     ports: BTreeMap<HostPort, IngressPort>,
@@ -48,7 +48,7 @@ impl<'a> Releases<'a> {
             objects.insert(name, new(name, object.created, Some(object)));
         }
         for (replica, exposure) in ready {
-            let name = (replica.key.group.clone(), replica.key.name.clone());
+            let name = replica.key.service();
             if let Some((name, created)) = exposures.unexposed.get_key_value(&name) {
                 objects.entry(name).or_insert_with(|| new(name, *created, None));
             }
@@ -67,7 +67,7 @@ impl<'a> Releases<'a> {
             Some(exposure) => by_host_port(&exposure.ports).collect(),
             None => self.defined.map(|it| it.ports.clone()).unwrap_or_default(),
         };
-        self.serving.push(Release { exposure, ports, replicas: vec![replica] });
+        self.serving.push(ServiceRelease { exposure, ports, replicas: vec![replica] });
     }
 
     pub(crate) fn has_ready_replicas(&self) -> bool {
@@ -148,7 +148,7 @@ impl<'a> Releases<'a> {
     pub(crate) fn port(&self, host: HostPort) -> Option<(&IngressPort, Targets<'a>)> {
         let targets = |options: &IngressPort| {
             let accepts =
-                |it: &&Release<'a>| it.ports.get(&host).is_some_and(|it| admits(it, options));
+                |it: &&ServiceRelease<'a>| it.ports.get(&host).is_some_and(|it| admits(it, options));
             let replicas = self.serving.iter().filter(accepts).flat_map(|it| &it.replicas);
             let mut targets: Targets<'a> =
                 replicas.filter_map(|it| Some((*it, *it.ports.published.get(&host)?))).collect();

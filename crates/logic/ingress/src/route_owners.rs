@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use smr_model::spec::Route;
+use smr_model::{spec::Route, ServiceKey};
 
 use crate::{ releases::Releases};
 

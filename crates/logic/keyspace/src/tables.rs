@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_model::{
     Assignment, Event, FormerServiceAddresses, Inventory, Kind, Member, NodeHealth, NodeSettings,
     NodeStatus, NodeVolumes, ObjectKey, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout,
-    RunState, ServiceAddresses, StoppedReplicas,
+    StartState, ServiceAddresses, StoppedReplicas,
 };
 use smr_state::{KeyRange, Op};
 use smr_wire::{Alert, AlertReceiver, ClusterSettings, GitopsRequest};
@@ -77,7 +77,7 @@ tables! {
         removed_with: Some(Kind::Containers),
     }
     /// The requested starts and stops of kept containers.
-    RUNS[ReplicaKey]: RunState = "/smr/run/" {
+    RUNS[ReplicaKey]: StartState = "/smr/run/" {
         writers: &[User], worker: Own, encrypted: &[],
         removed_with: Some(Kind::Containers),
     }
@@ -133,12 +133,12 @@ tables! {
         removed_with: None,
     }
     /// By group, the current release of a Compose project.
-    RELEASES[Text]: smr_model::Release = "/smr/project-release/" {
+    RELEASES[Text]: smr_model::ProjectRelease = "/smr/project-release/" {
         writers: &[User, Leader], worker: Nothing, encrypted: &[],
         removed_with: None,
     }
     /// By group and number, the last releases before it.
-    PAST_RELEASES[(Group, Padded<10>)]: smr_model::Release = "/smr/project-release-past/" {
+    PAST_RELEASES[(Group, Padded<10>)]: smr_model::ProjectRelease = "/smr/project-release-past/" {
         writers: &[User, Leader], worker: Nothing, encrypted: &[],
         removed_with: None,
     }

@@ -10,15 +10,15 @@ use smr_model::{ServiceKey,
 use smr_reconcile::is_job;
 
 use crate::{
-    Controller,  controller::Scope, object::Object, project::Hold, rollout::AwaitedJobs,
+    Controller,  controller::Scope, object::Object, project::GateState, rollout::AwaitedJobs,
 };
 
-impl From<Option<&Hold>> for AwaitedJobs {
-    fn from(hold: Option<&Hold>) -> Self {
-        match hold {
-            Some(Hold::Waiting(message)) => Self::Waiting(None, message.clone()),
-            Some(Hold::Failed(message)) => Self::Failed(message.clone()),
-            Some(Hold::Withdrawn(_) | Hold::Displaced) | None => Self::Done,
+impl From<Option<&GateState>> for AwaitedJobs {
+    fn from(gate_state: Option<&GateState>) -> Self {
+        match gate_state {
+            Some(GateState::Waiting(message)) => Self::Waiting(None, message.clone()),
+            Some(GateState::Failed(message)) => Self::Failed(message.clone()),
+            Some(GateState::Withdrawn(_) | GateState::Displaced) | None => Self::Done,
         }
     }
 }
@@ -29,7 +29,7 @@ impl Controller {
         let mut worst = AwaitedJobs::Done;
         for dependency in self.objects.get(name).map(Object::open_dependencies).unwrap_or_default()
         {
-            let from_group = self.objects.range((dependency.group.clone(), String::new())..);
+            let from_group = self.objects.range(ServiceKey::new(&dependency.group, "")..);
             for (job, object) in from_group
                 .take_while(|(it, _)| it.group == dependency.group)
                 .filter(|(it, _)| *it != name)

@@ -12,7 +12,7 @@ use smr_keyspace::{
     REMOVED, RESTARTS, ROLLOUTS, Row, STATUSES, STOPS, VERDICTS, VOLUMES, service_of,
 };
 use smr_model::{ServiceKey, 
-    Assignment, Kind, ObjectKey, Release, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout, Spec,
+    Assignment, Kind, ObjectKey, ProjectRelease, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout, Spec,
 };
 use smr_scheduler::{KeptContainer, Node, Scheduler};
 use smr_state::{KeyValue, Revision};
@@ -22,7 +22,7 @@ use crate::{
     nodes::Changed,
     object::{CurrentGeneration, DesiredState, Object, ObservedStatus, PreviousGeneration},
     port_conflicts::PortConflicts,
-    project::Hold,
+    project::GateState,
     start_failures::StartFailures,
 };
 
@@ -69,11 +69,11 @@ pub struct Controller {
     /// The end of each service's monitor time.
     pub(crate) monitored: BTreeMap<ServiceKey, Timestamp>,
     /// The current release of each project, by group.
-    pub(crate) releases: BTreeMap<String, (Release, Revision)>,
+    pub(crate) releases: BTreeMap<String, (ProjectRelease, Revision)>,
     /// The groups whose release may advance.
     pub(crate) dirty_releases: BTreeSet<String>,
     /// The services that a release holds back, each with the group of that release.
-    pub(crate) holds: BTreeMap<ServiceKey, (String, Hold)>,
+    pub(crate) gate_states: BTreeMap<ServiceKey, (String, GateState)>,
     /// Host port conflicts with other programs.
     pub(crate) port_conflicts: PortConflicts,
     pub(crate) start_failures: StartFailures,
@@ -122,7 +122,7 @@ impl Controller {
             monitored: BTreeMap::new(),
             releases: BTreeMap::new(),
             dirty_releases: BTreeSet::new(),
-            holds: BTreeMap::new(),
+            gate_states: BTreeMap::new(),
             port_conflicts: PortConflicts::default(),
             start_failures: StartFailures::default(),
             volumes: VolumeDirectory::default(),
@@ -227,7 +227,7 @@ impl Controller {
     fn note_change(&mut self, group: &str, name: &str) {
         self.wake_dependents(group, name);
 
-        let service = (group.to_owned(), name.to_owned());
+        let service = ServiceKey::new(group, name);
         self.mark_release_of(&service);
         self.unjudged.insert(service);
     }
@@ -368,7 +368,7 @@ impl Controller {
                 self.dirty.extend(growing.map(|(object, _)| (object.clone(), Scope::Placement)));
                 if NODE_SETTINGS.contains(key) && self.nodes.is_drained(id) {
                     let replicas = self.scheduler.replicas_on(id).into_iter();
-                    self.dirty.extend(replicas.map(|it| ((it.group, it.name), Scope::Placement)));
+                    self.dirty.extend(replicas.map(|it| (it.service(), Scope::Placement)));
                 }
                 // Rollouts depend only on whether nodes are reachable, not on their statuses.
                 if !NODES.contains(key) {
@@ -394,7 +394,7 @@ impl Controller {
         if service_of(&key).is_none() {
             return;
         }
-        let name = (key.group, key.name);
+        let name = ServiceKey::new(key.group, key.name);
         self.index_awaited_jobs(&name, false);
         let object = self.objects.entry(name.clone()).or_default();
         object.previous.clear();
@@ -416,7 +416,7 @@ impl Controller {
     /// Applies a change to a `volume` object, which may make mounts of that name refer to another
     /// engine volume.
     fn apply_volume(&mut self, key: ObjectKey, kv: Option<&KeyValue>) {
-        let first = (key.group.clone(), String::new());
+        let first = ServiceKey::new(&key.group, "");
         let of_group =
             self.objects.range(first..).take_while(|(ServiceKey { group, .. }, _)| *group == key.group);
         let users = of_group.filter(|(_, object)| {
@@ -450,7 +450,7 @@ impl Controller {
     }
 
     fn apply_assignment(&mut self, replica: ReplicaKey, row: Row<Assignment>, revision: Revision) {
-        let name = (replica.group, replica.name);
+        let name = ServiceKey::new(replica.group, replica.name);
         let object = self.objects.entry(name.clone()).or_default();
         let new = match row {
             Row::Present(assignment) => Some((assignment, revision)),
@@ -488,7 +488,7 @@ impl Controller {
     }
 
     fn apply_location(&mut self, replica: &ReplicaKey, row: Row<ReplicaVolumes>) {
-        let name = (replica.group.clone(), replica.name.clone());
+        let name = replica.service();
         let object = self.objects.entry(name.clone()).or_default();
         let before = object.locations.get(&replica.index);
         match row {
@@ -526,7 +526,7 @@ impl Controller {
             row => row.readable(),
         };
 
-        let name = (replica.group, replica.name);
+        let name = ServiceKey::new(replica.group, replica.name);
         let object = self.objects.entry(name.clone()).or_default();
         let statuses = object.statuses.entry(replica.index).or_default();
         let before = statuses.remove(&node);

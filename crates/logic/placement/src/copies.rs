@@ -20,7 +20,7 @@ impl Controller {
         if self.copies.get(&key) == sources.as_ref() {
             return;
         }
-        let mut affected = BTreeSet::from([(key.0.group.clone(), key.0.name.clone())]);
+        let mut affected = BTreeSet::from([key.0.service()]);
         for (name, object) in &self.objects {
             if object.current().is_some_and(|current| has_read_volumes(&current.definition)) {
                 affected.insert(name.clone());

@@ -96,7 +96,7 @@ impl Controller {
         for (name, scope) in std::mem::take(&mut self.dirty) {
             self.rollout_wakeups.remove(&name);
             let is_withheld = self.is_withheld(&name);
-            let is_held = self.hold_of(&name).is_some();
+            let is_held = self.gate_state_of(&name).is_some();
             let Some(object) = self.objects.get_mut(&name) else {
                 self.scheduler.remove_workload(&name.group, &name.name);
                 continue;
@@ -141,7 +141,7 @@ impl Controller {
             self.new_nodes.clear();
         }
         for it in moves {
-            let name = (it.key.group, it.key.name);
+            let name = ServiceKey::new(it.key.group, it.key.name);
             let found = self.generations(&name);
             self.assign(&name, &found, "to rebalance the load", now, &mut batch);
         }
@@ -183,7 +183,7 @@ impl Controller {
         now: Timestamp,
         batch: &mut AssignmentBatch,
     ) -> Generations {
-        let jobs = self.watch_jobs(name).max(self.hold_of(name).into());
+        let jobs = self.watch_jobs(name).max(self.gate_state_of(name).into());
         let (mut step, new) = self.plan_rollout(name, &jobs, now);
         let volumes = self.locate_gained_volumes(name, &mut step.assign, now);
         let Some(object) = self.objects.get_mut(name) else { return Generations::default() };
@@ -513,7 +513,7 @@ impl Controller {
                 uid: &current.uid,
                 generation: current.generation,
                 policy: &current.policy,
-                takeover: self.undoable_takeover(name).as_ref(),
+                succession: self.undoable_succession(name).as_ref(),
                 has_started: object.verdict.last_started == current.generation,
                 rollback_policy: &object.rollback_policy().unwrap_or_default(),
                 is_rollback: current.is_rollback,

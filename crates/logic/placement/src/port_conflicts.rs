@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn a_port_conflict_is_remembered_until_it_expires_or_the_bind_succeeds() {
         let now = Timestamp::UNIX_EPOCH;
-        let (web, db) = (("g".to_owned(), "web".to_owned()), ("g".to_owned(), "db".to_owned()));
+        let (web, db) = (ServiceKey::new("g", "web"), ServiceKey::new("g", "db"));
         let mut failed = ReplicaStatus::new(ReplicaKey::new("g", "web", 1), "n", 1, now);
         let mut blocked = PortConflicts::default();
         assert!(!blocked.observe(&web, 1, &failed, now));

@@ -59,7 +59,7 @@ pub(crate) struct RolloutInput<'a> {
     pub(crate) jobs: &'a AwaitedJobs,
     /// The verdict on the current generation, if an orphan has stopped for it. Any failure then rolls
     /// it back: a paused rollout would keep the volume or port that the orphan needs to return.
-    pub(crate) takeover: Option<&'a ReleaseStatus>,
+    pub(crate) succession: Option<&'a ReleaseStatus>,
 }
 
 /// The state of the jobs that must complete before the current release starts, with a message.
@@ -178,7 +178,7 @@ pub(crate) fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
     let backwards = RolloutInput { policy: input.rollback_policy, ..*input };
     let mut pass = RolloutPass { now, input, record, step };
     pass.adopt_equivalent();
-    pass.undo_failed_takeover();
+    pass.undo_failed_succession();
     let is_held = pass.await_jobs();
     if !is_held
         && !matches!(
@@ -285,8 +285,8 @@ impl RolloutPass<'_> {
     }
 
     /// The verdict also knows failures that the rollout passes over, such as a replica without a node.
-    fn undo_failed_takeover(&mut self) {
-        let failure = self.input.takeover.filter(|verdict| verdict.state == ReleaseState::Failed);
+    fn undo_failed_succession(&mut self) {
+        let failure = self.input.succession.filter(|verdict| verdict.state == ReleaseState::Failed);
 
         if let Some(failure) = failure.filter(|_| !self.is_backwards() && self.can_roll_back()) {
             self.fail(FailureAction::Rollback, failure.message.clone());
@@ -411,7 +411,7 @@ impl RolloutPass<'_> {
 
     fn fail(&mut self, action: FailureAction, message: String) {
         let from = self.record.from;
-        let action = if self.input.takeover.is_some() { FailureAction::Rollback } else { action };
+        let action = if self.input.succession.is_some() { FailureAction::Rollback } else { action };
 
         match action {
             FailureAction::Continue => {}
@@ -563,7 +563,7 @@ impl RolloutPass<'_> {
     fn may_finish(&self) -> bool {
         // Completing a release that never started would leave lost replicas none to fail over
         // with, and an orphan no way back.
-        let is_proven = match self.input.takeover {
+        let is_proven = match self.input.succession {
             Some(verdict) => verdict.state.is_up(),
             None => self.input.has_started || !self.has_lost_all_nodes(),
         };

@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn each_node_gets_more_time_and_then_all_are_tried_again() {
-        let web = ("shop".to_owned(), "web".to_owned());
+        let web = ServiceKey::new("shop", "web");
         let at = |second| Timestamp::from_second(second).unwrap();
         let mut failures = StartFailures::default();
         let steps: [(u64, i64, &[u64]); 7] = [

@@ -17,7 +17,7 @@ use crate::{
     AssignmentBatch, Controller, 
     controller::Scope,
     object::{CurrentGeneration, Object},
-    project::Hold,
+    project::GateState,
     rollout::after,
 };
 
@@ -43,12 +43,12 @@ impl Controller {
             let is_new = verdict.state != object.verdict.status.state;
             object.record_verdict(verdict);
 
-            // The rollout of a takeover ends by the verdict.
-            if is_new && self.is_taking_over(service) {
+            // The rollout of a succession ends by the verdict.
+            if is_new && self.is_succeeding(service) {
                 self.mark(service.clone(), Scope::Rollout);
             }
             if is_new || was_monitored != monitored_until.is_some() {
-                self.mark_shared_takeovers(&service.group);
+                self.mark_shared_successions(&service.group);
             }
         }
     }
@@ -91,19 +91,19 @@ impl Controller {
         let Spec::Containers(spec, _) = &current.definition.spec else { return None };
 
         let rollout = object.current_rollout();
-        let hold = self.hold_of(name);
-        match hold {
-            Some(Hold::Withdrawn(why)) => {
+        let gate_state = self.gate_state_of(name);
+        match gate_state {
+            Some(GateState::Withdrawn(why)) => {
                 return Some((ReleaseStatus::new(ReleaseState::Failed, why), None));
             }
-            Some(Hold::Displaced) => return Some((ReleaseState::Superseded.into(), None)),
-            Some(Hold::Waiting(_) | Hold::Failed(_)) | None => {}
+            Some(GateState::Displaced) => return Some((ReleaseState::Superseded.into(), None)),
+            Some(GateState::Waiting(_) | GateState::Failed(_)) | None => {}
         }
         if let Some(status) = rollout.and_then(stopped_rollout) {
             return Some((status, None));
         }
 
-        let status = match (self.replicas(name, object, current), hold) {
+        let status = match (self.replicas(name, object, current), gate_state) {
             (Replicas::Up(since), _) => {
                 // Without a check, a container is ready the moment it starts, even if it exits a second later.
                 let until = since
@@ -118,10 +118,10 @@ impl Controller {
                 return Some((state.into(), until));
             }
             (Replicas::Failed(why), _) => ReleaseStatus::new(ReleaseState::Failed, why),
-            (_, Some(Hold::Failed(why))) => ReleaseStatus::new(ReleaseState::Failed, why),
-            (_, Some(Hold::Waiting(why))) => ReleaseStatus::new(ReleaseState::Progressing, why),
-            (Replicas::Starting, _) if self.is_taking_over(name) => {
-                return Some(self.judge_takeover(name, object, current, now));
+            (_, Some(GateState::Failed(why))) => ReleaseStatus::new(ReleaseState::Failed, why),
+            (_, Some(GateState::Waiting(why))) => ReleaseStatus::new(ReleaseState::Progressing, why),
+            (Replicas::Starting, _) if self.is_succeeding(name) => {
+                return Some(self.judge_succession(name, object, current, now));
             }
             (Replicas::Starting, _) => ReleaseState::Progressing.into(),
         };
@@ -194,7 +194,7 @@ impl Controller {
 
         for dependency in spec.dependencies.iter().filter(|it| it.condition == Condition::Completed)
         {
-            let job = (dependency.group.clone(), dependency.name.clone());
+            let job = ServiceKey::new(&dependency.group, &dependency.name);
             let awaiters = self.job_awaiters.entry(job.clone()).or_default();
 
             if is_added {

@@ -140,7 +140,7 @@ impl VolumeDirectory {
         before: Option<&ReplicaVolumes>,
         after: Option<&ReplicaVolumes>,
     ) {
-        let object = (replica.group.clone(), replica.name.clone());
+        let object = replica.service();
         let is_shared = |it: &smr_model::LocatedVolume| it.facts.scope == Some(VolumeScope::Shared);
         for volume in before.iter().flat_map(|it| &it.volumes) {
             if self
@@ -363,7 +363,7 @@ impl VolumeDirectory {
         is_per_node: bool,
         nodes: &[VolumeNode],
     ) -> VolumeLocation {
-        let own_object = (key.group.clone(), key.name.clone());
+        let own_object = key.service();
         let Some(objects) = self.recorded.get(source) else { return VolumeLocation::Nowhere };
         let is_valid = |node: &u64| {
             let is_forgotten = self.listed(*node, source).is_some_and(|it| it.is_forgotten);

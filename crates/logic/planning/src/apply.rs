@@ -20,14 +20,14 @@ use smr_model::{Definition, Kind, ObjectKey, Role};
 use smr_wire::{AppliedRelease, ApplyResponse, ApplyResult, NodeNeighbours, Warning};
 
 use crate::{
-    Actor, ApplyRequest, Error, Home, OrphanPolicy, Planner, ProjectData, Resolved, Step,
+    Actor, ApplyRequest, Error, Home, OrphanPolicy, Planner, ProjectData, Resolved, TxnPart,
     apply::objects::ObjectPlan, projects::membership::StoredProjects,
 };
 
 /// The writes of an apply, and what to tell its user.
 pub struct ApplyPlan {
     /// In the order of their commit. They form one transaction, unless that would be too large.
-    pub steps: Vec<Step>,
+    pub parts: Vec<TxnPart>,
     /// The objects of the request in order, and then the others that change with them.
     pub results: Vec<(usize, ApplyResult)>,
     /// The keys of the requested objects. Results with a higher index are followers.
@@ -110,18 +110,18 @@ impl Planner<'_> {
 
         let (removals, remove_last) =
             self.plan_orphan_removal(request, &releases.remove_now, &objects, actor)?;
-        response.removed = removals.iter().filter_map(Step::object).collect();
+        response.removed = removals.iter().filter_map(TxnPart::object).collect();
         response.releases =
             releases.current.iter().map(|(group, it)| AppliedRelease::new(group, it)).collect();
 
         // Gates and holds come first, so that no node and no leader sees an object without them.
         // If anything is written, so are the project's rows.
-        let ObjectPlan { steps: writes, results, warnings, displaced, .. } = objects;
-        let mut steps: Vec<Step> =
-            [releases.steps, holds, writes, removals].into_iter().flatten().collect();
-        if !steps.is_empty() || membership.is_change {
-            projects.guard(&mut membership.step);
-            steps.insert(0, membership.step);
+        let ObjectPlan { parts: writes, results, warnings, displaced, .. } = objects;
+        let mut parts: Vec<TxnPart> =
+            [releases.parts, holds, writes, removals].into_iter().flatten().collect();
+        if !parts.is_empty() || membership.is_change {
+            projects.guard(&mut membership.part);
+            parts.insert(0, membership.part);
         }
 
         response.warnings.extend(warnings);
@@ -129,7 +129,7 @@ impl Planner<'_> {
         response.warnings.extend(of_neighbours.into_iter().chain(left_data));
         response.displaced = displaced;
         let requested = definitions.iter().map(Definition::key).collect();
-        Ok(ApplyPlan { steps, results, requested, remove_last, response })
+        Ok(ApplyPlan { parts, results, requested, remove_last, response })
     }
 
     /// Returns the images that new services have to pull, and the orphans that stay if one is missing.
@@ -244,15 +244,15 @@ impl Planner<'_> {
         orphans: &[ObjectKey],
         objects: &ObjectPlan,
         actor: &Actor,
-    ) -> Result<(Vec<Step>, Vec<ObjectKey>), Error> {
+    ) -> Result<(Vec<TxnPart>, Vec<ObjectKey>), Error> {
         if orphans.is_empty() {
             return Ok(Default::default());
         }
 
         let owner = request.owner.as_ref();
-        if objects.steps.is_empty() {
+        if objects.parts.is_empty() {
             let unused = self.without_needed(orphans, owner)?;
-            return Ok((self.plan_removal(&unused, owner, actor)?.guarded_steps(), Vec::new()));
+            return Ok((self.plan_removal(&unused, owner, actor)?.guarded_parts(), Vec::new()));
         }
 
         // Whether a network is in use, and which versions of a secret must be kept, follows from the
@@ -262,6 +262,6 @@ impl Planner<'_> {
             |key: &ObjectKey| key.kind == Kind::Containers && !objects.affected.contains(key);
         let (services, others): (Vec<_>, Vec<_>) =
             orphans.iter().cloned().partition(is_independent);
-        Ok((self.plan_deletions(&services, owner, actor)?.steps, others))
+        Ok((self.plan_deletions(&services, owner, actor)?.parts, others))
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Start reading at [`Planner::plan_apply`] (`apply.rs`); `removal.rs` and `rollback.rs` have the other two
 //! plans. A [`Planner`] reads through [`Rows`], encrypts through [`Cipher`], and is given the time. A plan is a
-//! list of [`Step`]s, each with the compares that guard it. `checks` has the rules that refuse a change,
+//! list of [`TxnPart`]s, each with the compares that guard it. `checks` has the rules that refuse a change,
 //! `projects` what Compose projects add, and `stored` the readers of rows.
 //!
 //! Not here: parsing documents, asking registries and engines, committing and retrying, and the wording of an
@@ -23,7 +23,7 @@ mod planner;
 mod projects;
 mod removal;
 mod rollback;
-mod step;
+mod txn_part;
 mod stored;
 
 pub use actor::Actor;
@@ -54,7 +54,7 @@ pub use projects::{
 };
 pub use removal::Removal;
 pub use rollback::{PreparedRollback, RollbackPlan, RollbackScope, SelectedRollback};
-pub use step::{MAX_STEP_BYTES, OPS_PER_TXN, Step};
+pub use txn_part::{MAX_PART_BYTES, OPS_PER_TXN, TxnPart};
 pub use stored::{
     ObjectSnapshot,
     history::{KEPT_GENERATIONS, summary},

@@ -10,14 +10,14 @@ use smr_model::{Kind, ObjectKey, Owner};
 use smr_state::{Compare, Revision};
 
 use crate::{
-    Actor, Error, Planner, Step, apply::engine_name::engine_name, checks::owners::check_owner,
+    Actor, Error, Planner, TxnPart, apply::engine_name::engine_name, checks::owners::check_owner,
     lookups::retention::Retained,
 };
 
 /// The planned deletion of objects.
 pub struct Removal {
     /// In the order of their commit.
-    pub steps: Vec<Step>,
+    pub parts: Vec<TxnPart>,
     /// The owners of those that have one.
     pub owners: BTreeMap<ObjectKey, Owner>,
     /// What fails if an object starts to use one of them.
@@ -25,13 +25,13 @@ pub struct Removal {
 }
 
 impl Removal {
-    /// Returns the steps for a commit that has no condition of its own.
-    pub fn guarded_steps(mut self) -> Vec<Step> {
+    /// Returns the parts for a commit that has no condition of its own.
+    pub fn guarded_parts(mut self) -> Vec<TxnPart> {
         // Networks and volumes are last.
-        if let Some(last) = self.steps.last_mut() {
+        if let Some(last) = self.parts.last_mut() {
             last.compares.extend(self.unused);
         }
-        self.steps
+        self.parts
     }
 }
 
@@ -43,24 +43,24 @@ impl Planner<'_> {
         owner: Option<&Owner>,
         actor: &Actor,
     ) -> Result<Removal, Error> {
-        let Removal { mut steps, owners, .. } = self.plan_deletions(keys, owner, actor)?;
-        let found: Vec<ObjectKey> = steps.iter().filter_map(Step::object).collect();
+        let Removal { mut parts, owners, .. } = self.plan_deletions(keys, owner, actor)?;
+        let found: Vec<ObjectKey> = parts.iter().filter_map(TxnPart::object).collect();
         let unused = self.check_unused(&found)?;
 
-        // Attach each history operation to its own object's step, so that no step grows with the request.
+        // Attach each history operation to its own object's part, so that no part grows with the request.
         let Retained { mut pins, mut history } = self.retain_for_delete(&found)?;
-        for (step, key) in steps.iter_mut().zip(&found) {
-            step.add(history.remove(key).unwrap_or_default());
+        for (part, key) in parts.iter_mut().zip(&found) {
+            part.add(history.remove(key).unwrap_or_default());
         }
-        steps.extend(history.into_values().flatten().map(Step::unconditional));
+        parts.extend(history.into_values().flatten().map(TxnPart::unconditional));
 
         // A large request takes several transactions. Networks and volumes must outlast their
         // users, and be in the last one, whose revision is reported.
-        steps.sort_by_cached_key(|step| {
-            step.object().is_some_and(|key| matches!(key.kind, Kind::Network | Kind::Volume))
+        parts.sort_by_cached_key(|part| {
+            part.object().is_some_and(|key| matches!(key.kind, Kind::Network | Kind::Volume))
         });
-        pins.extend(steps);
-        Ok(Removal { steps: pins, owners, unused })
+        pins.extend(parts);
+        Ok(Removal { parts: pins, owners, unused })
     }
 
     /// Plans only the deletion of the objects' own rows, and checks their owners.
@@ -70,7 +70,7 @@ impl Planner<'_> {
         owner: Option<&Owner>,
         actor: &Actor,
     ) -> Result<Removal, Error> {
-        let mut removal = Removal { steps: Vec::new(), owners: BTreeMap::new(), unused: None };
+        let mut removal = Removal { parts: Vec::new(), owners: BTreeMap::new(), unused: None };
 
         for key in keys {
             let Some(kv) = self.raw_row(&OBJECTS.key(key))? else { continue };
@@ -81,7 +81,7 @@ impl Planner<'_> {
                 check_owner(key, live_owner.as_ref(), owner)?;
                 removal.owners.extend(live_owner.map(|owner| (key.clone(), owner)));
             }
-            removal.steps.push(self.plan_delete(key, kv.mod_revision, actor)?);
+            removal.parts.push(self.plan_delete(key, kv.mod_revision, actor)?);
         }
         Ok(removal)
     }
@@ -93,7 +93,7 @@ impl Planner<'_> {
 
         seen: Revision,
         actor: &Actor,
-    ) -> Result<Step, Error> {
+    ) -> Result<TxnPart, Error> {
         let path = OBJECTS.key(key);
         let mut ops = vec![path.delete()];
         ops.extend(removals(key));
@@ -105,11 +105,11 @@ impl Planner<'_> {
             }
         }
         let event = self.event("deleted", key.clone(), "deleted", actor);
-        let mut step = Step::new(&path, seen, ops, Some(event));
+        let mut part = TxnPart::new(&path, seen, ops, Some(event));
         if let Some(stored) = self.raw_row(&path)? {
-            self.release_container_name(&stored, None, &mut step)?;
+            self.release_container_name(&stored, None, &mut part)?;
         }
-        self.remove_service_addresses(key, &mut step)?;
-        Ok(step)
+        self.remove_service_addresses(key, &mut part)?;
+        Ok(part)
     }
 }

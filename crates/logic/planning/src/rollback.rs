@@ -16,13 +16,13 @@ use smr_state::Revision;
 use smr_wire::{RollbackRequest, RollbackResult, Warning};
 
 use crate::{
-    Actor, DecryptedObject, Error, Planner, Replacement, Step,
+    Actor, DecryptedObject, Error, Planner, Replacement, TxnPart,
     checks::ingress::Admission,
     rollback::{
         copy::Copy,
         targets::{Selection, Target},
     },
-    step::merge_linked,
+    txn_part::merge_linked,
 };
 
 /// What a rollback is asked to return.
@@ -84,8 +84,8 @@ impl PreparedRollback {
 
 /// The writes of a rollback, and what to tell its user.
 pub struct RollbackPlan {
-    /// One step, or none if nothing returns.
-    pub steps: Vec<Step>,
+    /// One part, or none if nothing returns.
+    pub parts: Vec<TxnPart>,
     /// The objects that return.
     pub results: Vec<RollbackResult>,
     /// What stays as it is.
@@ -159,10 +159,10 @@ impl Planner<'_> {
         let PreparedRollback { selection: Selection { targets, mut notes }, copies, admission } =
             rollback;
 
-        let (mut steps, mut results) = (Vec::new(), Vec::new());
+        let (mut parts, mut results) = (Vec::new(), Vec::new());
         for (target, copy) in targets.iter().zip(copies) {
             self.check_overlay_network(&copy.object.definition)?;
-            steps.push(self.restore_step(target, &copy.object, actor)?);
+            parts.push(self.restore_part(target, &copy.object, actor)?);
             let (key, restores) = (copy.object.key(), target.original.generation);
             let generation = copy.object.generation;
             notes.extend(copy.guarded.iter().map(|route| {
@@ -171,23 +171,23 @@ impl Planner<'_> {
             results.push(RollbackResult { key, restores, generation, changes: copy.changes });
         }
 
-        let Some(mut steps) = merge_linked(steps) else {
+        let Some(mut parts) = merge_linked(parts) else {
             let problem = format!("{} objects do not fit in one transaction", results.len());
             let hint = "roll them back in several parts".to_owned();
             return Err(Error::Rollback { problem, hint });
         };
-        admission.guard(&mut steps);
+        admission.guard(&mut parts);
 
         let notes = notes.into_iter().map(|message| Warning { message });
-        Ok(RollbackPlan { steps, results, warnings: notes.chain(admission.warnings).collect() })
+        Ok(RollbackPlan { parts, results, warnings: notes.chain(admission.warnings).collect() })
     }
 
-    fn restore_step(
+    fn restore_part(
         &self,
         target: &Target,
         copy: &crate::DecryptedObject,
         actor: &Actor,
-    ) -> Result<Step, Error> {
+    ) -> Result<TxnPart, Error> {
         let key = copy.key();
         let kv = self.raw_row(&OBJECTS.key(&key))?;
         let stored = kv.as_ref().map(|kv| self.decode(kv)).transpose()?;
@@ -196,21 +196,21 @@ impl Planner<'_> {
         }
         let verb = format!("rolled back to generation {}", target.original.generation);
         let event = self.event("changed", key.clone(), &verb, actor);
-        let mut step = self.write_step(copy, kv.as_ref(), Some(event))?;
+        let mut part = self.write_part(copy, kv.as_ref(), Some(event))?;
         let mut resolved = copy.definition.clone();
         if let Spec::Containers(spec, _) = &mut resolved.spec {
             spec.endpoint = spec.endpoint.or(target.endpoint);
         }
-        self.decide_endpoint(&resolved, false, false, &mut step)?;
-        // A shared link merges the steps. After a partial commit, a retry would take the objects
+        self.decide_endpoint(&resolved, false, false, &mut part)?;
+        // A shared link merges the parts. After a partial commit, a retry would take the objects
         // that were written back by another release.
-        step.links.insert(ObjectKey::new(Kind::Containers, "", ""));
+        part.links.insert(ObjectKey::new(Kind::Containers, "", ""));
         if let Some((rollout, seen)) = &target.rollout {
             let path = ROLLOUTS.key((&key.group, &key.name));
             let rollout = Rollout { restored: Some(copy.generation), ..rollout.clone() };
-            step.compares.push(path.unchanged(*seen));
-            step.add([path.put(&rollout)]);
+            part.compares.push(path.unchanged(*seen));
+            part.add([path.put(&rollout)]);
         }
-        Ok(step)
+        Ok(part)
     }
 }

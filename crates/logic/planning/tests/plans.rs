@@ -10,7 +10,7 @@ use smr_keyspace::OBJECTS;
 use smr_model::{Kind, ObjectKey, Role, SourceName, Spec};
 use smr_planning::{
     Actor, Answers, ApplyPlan, ApplyRequest, Attempt, CertificateFacts, Cipher, Error, Planner,
-    RollbackScope, Rows, Step,
+    RollbackScope, Rows, TxnPart,
 };
 use smr_state::{Command, Machine, MemoryView, RangeOutcome, RangeQuery, Response, Revision, Txn};
 use smr_wire::ApplyAction;
@@ -72,10 +72,10 @@ impl Map {
         self.planner().plan_apply(attempt).unwrap()
     }
 
-    /// Returns whether the compares of the steps held.
-    fn commit(&mut self, steps: Vec<Step>) -> bool {
+    /// Returns whether the compares of the parts held.
+    fn commit(&mut self, parts: Vec<TxnPart>) -> bool {
         let mut machine = Machine::new(&self.0).unwrap();
-        let outcome = machine.apply(&Command::Txn(transaction(steps))).unwrap().unwrap();
+        let outcome = machine.apply(&Command::Txn(transaction(parts))).unwrap().unwrap();
 
         for (key, value) in machine.finish().changes {
             match value {
@@ -87,8 +87,8 @@ impl Map {
     }
 
     fn apply(&mut self, text: &str) {
-        let steps = self.plan(text).steps;
-        assert!(self.commit(steps));
+        let parts = self.plan(text).parts;
+        assert!(self.commit(parts));
     }
 
     /// Returns the generation and the image of each service.
@@ -102,11 +102,11 @@ impl Map {
     }
 }
 
-fn transaction(steps: Vec<Step>) -> Txn {
+fn transaction(parts: Vec<TxnPart>) -> Txn {
     let mut txn = Txn::new();
-    for step in steps {
-        txn.compares.extend(step.compares);
-        txn.then.extend(step.ops);
+    for part in parts {
+        txn.compares.extend(part.compares);
+        txn.then.extend(part.ops);
     }
     txn
 }
@@ -141,17 +141,17 @@ fn an_apply_writes_only_what_has_changed_and_encrypts_variables() {
     assert!(row.contains("2retnuh") && !row.contains("hunter2"), "{row}");
 
     let same = map.plan(&web("one"));
-    assert_eq!((same.steps.len(), same.results[0].1.action), (0, ApplyAction::Unchanged));
+    assert_eq!((same.parts.len(), same.results[0].1.action), (0, ApplyAction::Unchanged));
 
     let changed = map.plan(&web("two"));
     assert_eq!(changed.results[0].1.action, ApplyAction::Updated);
-    assert_eq!(transaction(changed.steps), transaction(map.plan(&web("two")).steps));
+    assert_eq!(transaction(changed.parts), transaction(map.plan(&web("two")).parts));
 }
 
 #[test]
 fn a_plan_fails_once_another_one_has_changed_its_object() {
     let mut map = shop();
-    let late = map.plan(&web("three")).steps;
+    let late = map.plan(&web("three")).parts;
     map.apply(&web("two"));
 
     assert!(!map.commit(late));
@@ -166,8 +166,8 @@ fn a_network_is_removed_only_with_its_users() {
     let alone = map.planner().plan_removal(&keys[..1], None, &user());
     assert!(matches!(alone, Err(Error::InUse { .. })));
 
-    let steps = map.planner().plan_removal(&keys, None, &user()).unwrap().guarded_steps();
-    assert!(map.commit(steps));
+    let parts = map.planner().plan_removal(&keys, None, &user()).unwrap().guarded_parts();
+    assert!(map.commit(parts));
     assert_eq!(map.objects(&Backwards).unwrap().objects, []);
 }
 
@@ -182,6 +182,6 @@ fn a_rollback_stores_the_earlier_definition_as_the_next_generation() {
     let plan = planner.plan_rollback(prepared, &user()).unwrap();
     assert_eq!((plan.results[0].restores, plan.results[0].generation), (1, 3));
 
-    assert!(map.commit(plan.steps));
+    assert!(map.commit(plan.parts));
     assert_eq!(map.services(), [(3, "one".to_owned())]);
 }

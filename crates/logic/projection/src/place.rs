@@ -104,5 +104,5 @@ pub(crate) fn service(replica: ReplicaKey) -> Service {
 }
 
 fn service_of_object(object: &ObjectKey) -> Option<Service> {
-    service_of(object).map(|(group, name)| Arc::new((group.to_owned(), name.to_owned())))
+    service_of(object).map(|(group, name)| Arc::new(ServiceKey::new(group, name)))
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STATUSES, STOPS, };
 use smr_model::{
-    Definition, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, RunState,
+    Definition, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, StartState,
     Spec, StoppedReplicas,
 };
 use smr_reconcile::{DependencyState, Hold, NodeFacts, Objects, Peer, Peers, RemoteStatus, is_job};
@@ -28,7 +28,7 @@ pub(crate) struct NodeState<R: Records> {
     /// The last restart request, by replica.
     pub(crate) restarts: BTreeMap<ReplicaKey, String>,
     /// The requested starts and stops of kept containers.
-    pub(crate) runs: BTreeMap<ReplicaKey, RunState>,
+    pub(crate) runs: BTreeMap<ReplicaKey, StartState>,
     /// Stopped replicas, by object.
     pub(crate) stops: BTreeMap<ObjectKey, StoppedReplicas>,
     /// The writers that objects wait for.

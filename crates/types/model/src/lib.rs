@@ -45,7 +45,7 @@ mod route_guards;
 mod route_label;
 mod routes;
 mod run;
-mod run_state;
+mod start_request;
 mod schedule;
 mod schema;
 mod service_addresses;
@@ -114,7 +114,7 @@ pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectorie
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use reason::{Blame, Reason, ReasonCode};
 pub use redact::{MASK, OMITTED_SECRET, confidential, content_fields, hide_login, redact};
-pub use release::{Gate, GenerationStatus, Orphan, Release, ReleaseState, ReleaseStatus};
+pub use release::{Gate, GenerationStatus, Orphan, ProjectRelease, ReleaseState, ReleaseStatus};
 pub use request_json::parse_request_json;
 pub use role::{Role, UnknownRole};
 pub use route_guards::keep_guards;
@@ -126,7 +126,7 @@ pub use run::{
     ContainerFile, Device, EngineSpec, FileDirectory, HealthCommand, HostOriginal, LogConfig,
     Mount, MountKind, NetworkAttachment, PortBinding, Protocol, RegistryAuth, SecretFile, Ulimit,
 };
-pub use run_state::{RunIntent, RunRequest, RunState, RunStatus, StopOptions, is_in_place_change};
+pub use start_request::{StartIntent, StartRequest, StartState, StartStatus, StopOptions, is_in_place_change};
 pub use schedule::{
     Copied, CopiedVolume, DataJob, DataTask, JobKey, JobProgress, JobRun, JobRunState, JobState,
     MoveTask, OWN_JOB, RestoreMode, Snapshot, Task,

@@ -114,7 +114,8 @@ impl GenerationStatus {
 /// What one apply has released. The apply stores it with its objects, and the leader carries it out.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Release {
+#[schemars(rename = "Release")]
+pub struct ProjectRelease {
     /// Counts the releases of the project, from 1.
     pub number: u64,
     /// When it was applied.
@@ -184,7 +185,7 @@ impl Orphan {
     }
 }
 
-impl Release {
+impl ProjectRelease {
     /// Returns whether the leader still has something to hold back or to remove.
     pub fn is_pending(&self) -> bool {
         !self.gates.is_empty() || !self.orphans.is_empty()

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Kind, ObjectKey, ReplicaKey};
 
 /// Identifies a service: an object of the kind `containers`. It is written `GROUP/NAME`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ServiceKey {
     /// Group of the `containers` object.

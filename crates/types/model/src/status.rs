@@ -347,7 +347,7 @@ pub struct ReplicaStatus {
     pub restart_attempts: Option<u32>,
     /// With `keepContainer`: the container's runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub run: Option<crate::RunStatus>,
+    pub run: Option<crate::StartStatus>,
     /// Its last containers on this node, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub past: Vec<crate::PastContainer>,

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smr_model::{
-    ObjectKey, Release, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaStatus, RolloutState,
+    ObjectKey, ProjectRelease, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaStatus, RolloutState,
     Serving,
 };
 
@@ -31,7 +31,7 @@ pub struct AppliedRelease {
 
 impl AppliedRelease {
     /// Summarizes the release of a group.
-    pub fn new(group: &str, release: &Release) -> Self {
+    pub fn new(group: &str, release: &ProjectRelease) -> Self {
         let mut applied =
             Self { group: group.to_owned(), number: release.number, ..Self::default() };
 
@@ -63,7 +63,7 @@ pub struct ProjectView {
     /// Its objects.
     pub objects: Vec<ObjectKey>,
     /// Its last releases, newest first. Older versions recorded none.
-    pub releases: Vec<Release>,
+    pub releases: Vec<ProjectRelease>,
 }
 
 /// What a client waits for.

@@ -12,7 +12,7 @@ use smr_reconcile::{Access, Cause, ContainerKind};
 
 use super::commands::{Part, Progress};
 use crate::{
-    database::{self, Execution, RunState, Transfer},
+    database::{self, Execution, StartState, Transfer},
     node::Node,
     time::Ms,
     world::World,
@@ -23,7 +23,7 @@ const ACCESS_TIMEOUT: Ms = 20_000;
 
 pub(super) fn receiver_of(node: &Node) -> Option<u64> {
     match &node.process.run {
-        Some((_, RunState::Copying(_, transfer))) => Some(transfer.to),
+        Some((_, StartState::Copying(_, transfer))) => Some(transfer.to),
         _ => None,
     }
 }
@@ -50,15 +50,15 @@ impl World {
         }
         let Some((key, mut state)) = node.process.run.take() else { return false };
         let progress = match &mut state {
-            RunState::Claiming(task) => match node.store(self.now, |plan| plan.claim_run(&key)) {
+            StartState::Claiming(task) => match node.store(self.now, |plan| plan.claim_run(&key)) {
                 Ok(Poll::Pending) => Ok(Progress::Waiting),
                 Ok(Poll::Ready(true)) => {
-                    state = RunState::Preparing(task.clone(), self.now + ACCESS_TIMEOUT);
+                    state = StartState::Preparing(task.clone(), self.now + ACCESS_TIMEOUT);
                     Ok(Progress::Waiting)
                 }
                 Ok(Poll::Ready(false)) | Err(_) => return false,
             },
-            RunState::Finishing(result) => {
+            StartState::Finishing(result) => {
                 match node.store(self.now, |plan| plan.finish_run(&key, result)) {
                     Ok(Poll::Pending) => Ok(Progress::Waiting),
                     Ok(Poll::Ready(())) | Err(_) => return false,
@@ -96,7 +96,7 @@ impl World {
             }
             if let Some(run) = node.plan(self.now).claimable_run(&key)? {
                 node.process.run =
-                    Some((key.clone(), RunState::Claiming(run.decode_task(&key.job))));
+                    Some((key.clone(), StartState::Claiming(run.decode_task(&key.job))));
             } else if node.plan(self.now).claimed_run(&key)?.is_some() {
                 node.process.run =
                     Some((key.clone(), self.end_run(node, &key, Some(Failure::Interrupted))));
@@ -109,13 +109,13 @@ impl World {
     }
 
     /// Lets the replica go on.
-    fn end_run(&mut self, node: &mut Node, key: &RunKey, failure: Option<Failure>) -> RunState {
+    fn end_run(&mut self, node: &mut Node, key: &RunKey, failure: Option<Failure>) -> StartState {
         node.process.pauses = false;
         node.agent.controller.end_operation(&key.replica);
         let exit_code = failure.is_none().then_some(0);
         let message = failure.map(|failure| failure.message(&Mask::default())).unwrap_or_default();
         self.log(|| format!("n{} ends {} {}: {message}", node.id, key.job, key.number));
-        RunState::Finishing(RunResult {
+        StartState::Finishing(RunResult {
             finished: node.clock(self.now),
             exit_code,
             message,
@@ -127,10 +127,10 @@ impl World {
         &mut self,
         node: &mut Node,
         key: &RunKey,
-        state: &mut RunState,
+        state: &mut StartState,
     ) -> Result<Progress, Failure> {
         let progress = match state {
-            RunState::Preparing(task, deadline) => {
+            StartState::Preparing(task, deadline) => {
                 let is_late = self.now >= *deadline;
                 match self.prepare(node, task, is_late)? {
                     Poll::Ready(Some(prepared)) => *state = prepared,
@@ -139,19 +139,19 @@ impl World {
                 }
                 Progress::Waiting
             }
-            RunState::Copying(execution, transfer) => {
+            StartState::Copying(execution, transfer) => {
                 self.step_machine(node, execution, ContainerKind::Reader, |world, node, part| {
                     world.execute_copy(node, key, transfer, part)
                 })?
             }
-            RunState::Restoring(execution) => {
+            StartState::Restoring(execution) => {
                 self.step_machine(node, execution, ContainerKind::Restorer, |world, node, part| {
                     world.execute_restore(node, key, part)
                 })?
             }
-            RunState::Claiming(_) | RunState::Finishing(_) => Progress::Waiting,
+            StartState::Claiming(_) | StartState::Finishing(_) => Progress::Waiting,
         };
-        if let RunState::Copying(_, transfer) = state
+        if let StartState::Copying(_, transfer) = state
             && let Some(write) = transfer.must_have.take_if(|_| is_completed(node, key))
         {
             self.ledger.updated(write);
@@ -165,13 +165,13 @@ impl World {
         node: &Node,
         task: &Task,
         is_late: bool,
-    ) -> Result<Poll<Option<RunState>>, Failure> {
+    ) -> Result<Poll<Option<StartState>>, Failure> {
         if let Task::RestoreElsewhere { .. } = task {
-            return Ok(Poll::Ready(Some(RunState::Restoring(self.execution(Restore::of_copy())))));
+            return Ok(Poll::Ready(Some(StartState::Restoring(self.execution(Restore::of_copy())))));
         }
         let (state, kind) = if let Task::Restore { .. } = task {
             (
-                RunState::Restoring(self.execution(Restore::of_files(false, true))),
+                StartState::Restoring(self.execution(Restore::of_files(false, true))),
                 ContainerKind::Restorer,
             )
         } else if task.is_copy() {
@@ -187,7 +187,7 @@ impl World {
             };
             let must_have = (*task == Task::Standby).then_some(self.ledger.latest);
             (
-                RunState::Copying(execution, Transfer { to, must_have, ..Transfer::default() }),
+                StartState::Copying(execution, Transfer { to, must_have, ..Transfer::default() }),
                 ContainerKind::Reader,
             )
         } else {

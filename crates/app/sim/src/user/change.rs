@@ -7,7 +7,7 @@ use smr_keyspace::{
 };
 use smr_model::{
     Availability, DEFAULT_PREFIX, Definition, GoDuration, Kind, Member, Meta, NodeRole,
-    NodeSettings, ObjectKey, ReplicaKey, RolloutState, RunState, Spec,
+    NodeSettings, ObjectKey, ReplicaKey, RolloutState, StartState, Spec,
     spec::{
         ContainersSpec, FailureAction, Placement, Port, Probe, Strategy, UpdateOrder, UpdatePolicy,
         Volume, VolumeType,
@@ -310,7 +310,7 @@ impl Change {
                 let txn = Txn::new().when(OBJECTS.key(object(name)).exists());
                 if is_kept {
                     // Any higher number requests a start.
-                    let state = RunState { starts: now, ..RunState::default() };
+                    let state = StartState { starts: now, ..StartState::default() };
                     return Some(txn.then(RUNS.key(&key).put(&state)));
                 }
                 Some(txn.then(RESTARTS.key(&key).put_raw(format!("token {now}"))))

@@ -23,7 +23,7 @@ impl DataHandle<'_> {
         self.control.barrier().await?;
         let rows = self.control.scan(SCHEDULES.query())?.kvs;
         let view =
-            |(((group, name), job), state, _)| JobView { key: JobKey { group, name, job }, state };
+            |((smr_model::ServiceKey { group, name }, job), state, _)| JobView { key: JobKey { group, name, job }, state };
         Ok(JobList { items: SCHEDULES.readable(&rows).map(view).collect() })
     }
 
@@ -78,7 +78,7 @@ impl DataHandle<'_> {
                         return Err(Error::Contended { key: format!("job {key}") });
                     }
                     JobAction::Run => {
-                        numbers.push(state.request_run());
+                        numbers.push(state.request_start());
                         "requested"
                     }
                     JobAction::Pause => {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use smr_model::ObjectKey;
-use smr_planning::{Actor, Step};
+use smr_planning::{Actor, TxnPart};
 use smr_wire::AuditEntry;
 
 use crate::{History, now};
@@ -74,7 +74,7 @@ impl Drop for Audited {
     }
 }
 
-/// Adds the objects that planned steps change.
-pub(crate) fn note_steps(steps: &[Step]) {
-    steps.iter().flat_map(|step| &step.events).for_each(|event| note(&event.object));
+/// Adds the objects that planned parts change.
+pub(crate) fn note_parts(parts: &[TxnPart]) {
+    parts.iter().flat_map(|part| &part.events).for_each(|event| note(&event.object));
 }

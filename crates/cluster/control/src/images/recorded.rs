@@ -15,7 +15,7 @@ use smr_planning::{DecryptedObject, ReplicaView, Resolved, images};
 use smr_scheduler::platform_arch;
 use smr_wire::Warning;
 
-use crate::{Error, ImagesHandle, images::pushed::resolve_pushed, replicas::runs::is_kept};
+use crate::{Error, ImagesHandle, images::pushed::resolve_pushed, replicas::starts::is_kept};
 
 /// How long a restart waits for a node's list of images.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10);

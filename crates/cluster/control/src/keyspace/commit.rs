@@ -1,16 +1,16 @@
-//! Commits the steps of a plan in as few transactions as possible.
+//! Commits the parts of a plan in as few transactions as possible.
 
 use smr_keyspace::{PROJECT_NAMES, ROUTE_CLAIM};
 use smr_model::Event;
-use smr_planning::{MAX_STEP_BYTES, OPS_PER_TXN, Step};
+use smr_planning::{MAX_PART_BYTES, OPS_PER_TXN, TxnPart};
 use smr_state::{Compare, Revision, Txn};
 
 use crate::{Control, Error};
 
 /// The progress made by [`Control::commit`].
 pub(crate) struct Committed {
-    /// Number of steps that were written.
-    pub(crate) steps: usize,
+    /// Number of parts that were written.
+    pub(crate) parts: usize,
     /// Revision of the last transaction, if one was written.
     pub(crate) revision: Option<Revision>,
     /// Key of the first object in the transaction whose compare failed.
@@ -18,39 +18,39 @@ pub(crate) struct Committed {
 }
 
 impl Control {
-    /// Commits steps in order, in as few transactions as possible. Stops at the first transaction
+    /// Commits parts in order, in as few transactions as possible. Stops at the first transaction
     /// in which a compare or `condition` fails.
     pub(crate) async fn commit(
         &self,
-        steps: Vec<Step>,
+        parts: Vec<TxnPart>,
         condition: Option<&Compare>,
     ) -> Result<Committed, Error> {
-        crate::events::audit::note_steps(&steps);
+        crate::events::audit::note_parts(&parts);
 
-        let mut committed = Committed { steps: 0, revision: None, conflict: None };
-        let mut steps = steps.into_iter().peekable();
+        let mut committed = Committed { parts: 0, revision: None, conflict: None };
+        let mut parts = parts.into_iter().peekable();
         // The revision of the last claim that this call wrote itself.
         let mut own_claim = None;
         let mut own_groups = Vec::new();
-        while steps.peek().is_some() {
+        while parts.peek().is_some() {
             let mut route_claim = None;
             let mut groups = Vec::new();
             let (mut txn, mut events) = (Txn::new(), Vec::new());
             let (mut ops, mut bytes, mut count) = (0, 0, 0);
-            while let Some(step) = steps.next_if(|step| {
+            while let Some(part) = parts.next_if(|part| {
                 ops == 0
-                    || (ops + step.ops.len() <= OPS_PER_TXN
-                        && txn.compares.len() + step.compares.len() <= OPS_PER_TXN
-                        && bytes + step.bytes <= MAX_STEP_BYTES)
+                    || (ops + part.ops.len() <= OPS_PER_TXN
+                        && txn.compares.len() + part.compares.len() <= OPS_PER_TXN
+                        && bytes + part.bytes <= MAX_PART_BYTES)
             }) {
-                ops += step.ops.len();
-                bytes += step.bytes;
+                ops += part.ops.len();
+                bytes += part.bytes;
                 count += 1;
-                route_claim = route_claim.or(step.route_claim);
-                txn.compares.extend(step.compares);
-                txn.then.extend(step.ops);
-                events.extend(step.events);
-                groups.extend(step.claimed_groups);
+                route_claim = route_claim.or(part.route_claim);
+                txn.compares.extend(part.compares);
+                txn.then.extend(part.ops);
+                events.extend(part.events);
+                groups.extend(part.claimed_groups);
             }
             let first = events.first().map(|event: &Event| event.object.to_string());
             txn.compares.extend(condition.into_iter().chain(&own_groups).cloned());
@@ -70,7 +70,7 @@ impl Control {
             own_claim = route_claim.map(|_| outcome.revision).or(own_claim);
             own_groups
                 .extend(groups.iter().map(|it| PROJECT_NAMES.key(it).unchanged(outcome.revision)));
-            committed.steps += count;
+            committed.parts += count;
             committed.revision = Some(outcome.revision);
         }
         Ok(committed)

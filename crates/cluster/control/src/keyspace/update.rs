@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
 use smr_keyspace::{RowKey, decode};
 use smr_model::Event;
-use smr_planning::Step;
+use smr_planning::TxnPart;
 use smr_state::{Compare, KeyValue, Op, Revision, Txn};
 
 use crate::{Control, Error};
@@ -140,12 +140,12 @@ impl Transaction {
         })
     }
 
-    /// Commits steps, which have their own compares. Returns `None` if there are none.
-    pub(crate) async fn commit_steps(
+    /// Commits parts, which have their own compares. Returns `None` if there are none.
+    pub(crate) async fn commit_parts(
         &mut self,
-        steps: Vec<Step>,
+        parts: Vec<TxnPart>,
     ) -> Result<Option<Revision>, Error> {
-        let committed = self.control.commit(steps, None).await?;
+        let committed = self.control.commit(parts, None).await?;
         let Some(object) = committed.conflict else { return Ok(committed.revision) };
         self.subject = object;
         Err(self.retry())

@@ -10,7 +10,7 @@ use serde_json::Value;
 use smr_keyspace::PROJECT_NAMES;
 use smr_model::{Definition, ObjectKey};
 use smr_planning::{
-    Actor, Answers, ApplyPlan, ApplyRequest, Attempt, Home, MAX_ATTEMPTS, Step, to_value,
+    Actor, Answers, ApplyPlan, ApplyRequest, Attempt, Home, MAX_ATTEMPTS, TxnPart, to_value,
 };
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, ApplyResult};
 
@@ -129,20 +129,20 @@ impl<'a> ObjectsHandle<'a> {
             };
 
             let attempt = Attempt { missing_image: missing_image.as_deref(), ..attempt };
-            let ApplyPlan { steps, results, requested, remove_last, mut response } =
+            let ApplyPlan { parts, results, requested, remove_last, mut response } =
                 self.control.planner().plan_apply(attempt)?;
-            crate::events::audit::note_steps(&steps);
+            crate::events::audit::note_parts(&parts);
 
-            let steps = if request.dry_run { Vec::new() } else { steps };
-            let groups = steps.first().map(|step| step.claimed_groups.clone()).unwrap_or_default();
-            let indexes: Vec<Vec<usize>> = steps.iter().map(|step| step.indexes.clone()).collect();
-            let committed = self.control.commit(steps, None).await?;
+            let parts = if request.dry_run { Vec::new() } else { parts };
+            let groups = parts.first().map(|part| part.claimed_groups.clone()).unwrap_or_default();
+            let indexes: Vec<Vec<usize>> = parts.iter().map(|part| part.indexes.clone()).collect();
+            let committed = self.control.commit(parts, None).await?;
             revision = committed.revision.or(revision);
 
             contended = committed.conflict;
             if contended.is_some() {
                 // What was unchanged has to be compared again: the other write may have changed it.
-                let written: BTreeSet<_> = indexes[..committed.steps].iter().flatten().collect();
+                let written: BTreeSet<_> = indexes[..committed.parts].iter().flatten().collect();
                 let results = results.into_iter().filter(|(index, _)| written.contains(index));
                 stored.extend(results.map(|(_, result)| (result.key.clone(), result)));
                 continue;
@@ -188,13 +188,13 @@ impl<'a> ObjectsHandle<'a> {
                 }
 
                 let unused = self.control.planner().without_needed(&orphans, owner)?;
-                let mut steps =
-                    self.control.planner().plan_removal(&unused, owner, actor)?.guarded_steps();
-                for step in &mut steps {
-                    step.compares.extend(unchanged.iter().cloned());
+                let mut parts =
+                    self.control.planner().plan_removal(&unused, owner, actor)?.guarded_parts();
+                for part in &mut parts {
+                    part.compares.extend(unchanged.iter().cloned());
                 }
-                let removed = steps.iter().filter_map(Step::object).collect();
-                tx.commit_steps(steps).await?;
+                let removed = parts.iter().filter_map(TxnPart::object).collect();
+                tx.commit_parts(parts).await?;
                 Ok(removed)
             })
             .await

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_model::{ObjectKey, Owner};
-use smr_planning::{Actor, MAX_ATTEMPTS, Removal, Step, recreation_warning};
+use smr_planning::{Actor, MAX_ATTEMPTS, Removal, TxnPart, recreation_warning};
 use smr_state::Revision;
 use smr_wire::{DeleteResponse, Warning};
 
@@ -43,13 +43,13 @@ impl ObjectsHandle<'_> {
         let mut contended = None;
         for _ in 0..MAX_ATTEMPTS {
             self.control.strict_barrier().await?;
-            let Removal { steps, owners, unused } =
+            let Removal { parts, owners, unused } =
                 self.control.planner().plan_removal(&keys, owner, actor)?;
             owned.extend(owners);
-            let objects: Vec<_> = steps.iter().map(Step::object).collect();
-            let committed = self.control.commit(steps, unused.as_ref()).await?;
+            let objects: Vec<_> = parts.iter().map(TxnPart::object).collect();
+            let committed = self.control.commit(parts, unused.as_ref()).await?;
             result.revision = committed.revision.unwrap_or(result.revision);
-            let gone: BTreeSet<_> = objects.iter().take(committed.steps).flatten().collect();
+            let gone: BTreeSet<_> = objects.iter().take(committed.parts).flatten().collect();
             result.deleted.extend(keys.iter().filter(|key| gone.contains(key)).cloned());
             contended = committed.conflict;
             if contended.is_none() {

@@ -167,11 +167,11 @@ impl ProjectsHandle<'_> {
         let key = ObjectKey::new(Kind::Gitops, group, name);
         let stored = self.control.raw_row(&OBJECTS.key(&key))?;
         let seen = stored.ok_or_else(|| Error::NoObject { key: key.clone() })?.mod_revision;
-        let mut step = self.control.planner().plan_delete(&key, seen, actor)?;
+        let mut part = self.control.planner().plan_delete(&key, seen, actor)?;
         // The leader may be syncing right now; it sees this marker when it finishes.
         let request = GitopsRequest { by: actor.name.clone(), time: now() };
-        step.ops.push(release_request(group, name).put(&request));
-        let committed = self.control.commit(vec![step], None).await?;
+        part.ops.push(release_request(group, name).put(&request));
+        let committed = self.control.commit(vec![part], None).await?;
         match committed.conflict {
             Some(key) => Err(Error::Contended { key }),
             None => Ok(GitopsRequested {

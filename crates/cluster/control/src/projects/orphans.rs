@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use smr_keyspace::RELEASES;
 use smr_model::{Kind, ObjectKey, Orphan, ReleaseState};
-use smr_planning::{Actor, Step};
+use smr_planning::{Actor, TxnPart};
 
 use crate::{Error, ProjectsHandle};
 
@@ -37,16 +37,16 @@ impl ProjectsHandle<'_> {
                 keys.retain(|key| used.iter().all(|(needed, _)| needed != key));
 
                 let actor = Actor::node(&release.by);
-                let mut steps =
-                    self.control.planner().plan_removal(&keys, None, &actor)?.guarded_steps();
+                let mut parts =
+                    self.control.planner().plan_removal(&keys, None, &actor)?.guarded_parts();
                 release.orphans.clear();
                 release.gates.retain(|name, _| {
                     !keys.contains(&ObjectKey::new(Kind::Containers, group, name))
                 });
-                steps.push(Step::unconditional(path.put(&release)));
+                parts.push(TxnPart::unconditional(path.put(&release)));
 
                 // An apply in between may have taken an orphan back.
-                let committed = self.control.commit(steps, Some(&path.unchanged(seen))).await?;
+                let committed = self.control.commit(parts, Some(&path.unchanged(seen))).await?;
                 if committed.conflict.is_some() { Err(tx.retry()) } else { Ok(()) }
             })
             .await

@@ -9,7 +9,7 @@ use smr_wire::{ApplyAction, RestartResponse};
 
 use crate::{
     Error, ReleasesHandle, images::resolve::ResolvePolicy, objects::documents::Documents,
-    replicas::runs::is_kept,
+    replicas::starts::is_kept,
 };
 
 impl ReleasesHandle<'_> {
@@ -132,8 +132,8 @@ impl ReleasesHandle<'_> {
                 let generation = next.generation;
 
                 let event = self.control.planner().event(event, key.clone(), verb, actor);
-                let steps = self.control.planner().plan_generation(&kv, next, event, actor)?;
-                Ok((tx.commit_steps(steps).await?.unwrap_or_default(), generation))
+                let parts = self.control.planner().plan_generation(&kv, next, event, actor)?;
+                Ok((tx.commit_parts(parts).await?.unwrap_or_default(), generation))
             })
             .await
     }

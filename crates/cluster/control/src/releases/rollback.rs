@@ -106,10 +106,10 @@ impl ReleasesHandle<'_> {
                     self.control.objects().propose(request, Default::default(), actor).await?;
                 }
 
-                let RollbackPlan { steps, results, warnings } =
+                let RollbackPlan { parts, results, warnings } =
                     self.control.planner().plan_rollback(rollback, actor)?;
-                crate::events::audit::note_steps(&steps);
-                let written = tx.commit_steps(if dry_run { Vec::new() } else { steps }).await?;
+                crate::events::audit::note_parts(&parts);
+                let written = tx.commit_parts(if dry_run { Vec::new() } else { parts }).await?;
                 Ok(RollbackResponse {
                     revision: written.unwrap_or(tx.start_revision()),
                     results,

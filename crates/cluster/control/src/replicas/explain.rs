@@ -80,7 +80,7 @@ impl ReplicasHandle<'_> {
 
         let mut workloads = Vec::with_capacity(objects.len());
         for (key, object) in &objects {
-            let rollout = rollouts.get(&(key.group.clone(), key.name.clone()));
+            let rollout = rollouts.get(&key.service());
             let mut replicas = Vec::new();
             let locate =
                 |replica: &ReplicaKey, definition: &Definition, to: Option<&Assignment>| {

@@ -6,7 +6,7 @@ use smr_planning::Actor;
 use smr_state::Op;
 use smr_wire::StopResponse;
 
-use crate::{Error, ReplicasHandle, replicas::runs::is_kept};
+use crate::{Error, ReplicasHandle, replicas::starts::is_kept};
 
 const MAX_MESSAGE_LEN: usize = 1024;
 

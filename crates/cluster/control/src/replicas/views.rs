@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use smr_keyspace::RESTARTS;
-use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaStatus, RunRequest, Spec, StopOptions};
+use smr_model::{ServiceKey, Kind, ObjectKey, ReplicaKey, ReplicaStatus, StartRequest, Spec, StopOptions};
 use smr_planning::{Actor, ReplicaView};
 use smr_state::Revision;
 use smr_wire::{
     EventQuery, Image, ImageList, ReplicaDetail, ReplicaList, ReplicaQuery, RestartResponse,
 };
 
-use crate::{Error, ReplicasHandle, events::log::Filter, now, replicas::runs::is_kept};
+use crate::{Error, ReplicasHandle, events::log::Filter, now, replicas::starts::is_kept};
 
 /// Number of events shown with a replica.
 const MAX_EVENTS: usize = 20;
@@ -33,11 +33,11 @@ impl ReplicasHandle<'_> {
         let mut items: Vec<ReplicaStatus> = views.into_iter().map(|view| view.status).collect();
         self.complete(&mut items);
         let objects: BTreeSet<_> =
-            items.iter().map(|it| (it.key.group.clone(), it.key.name.clone())).collect();
+            items.iter().map(|it| it.key.service()).collect();
         let addresses = self.control.network().service_addresses()?.into_iter();
         let addresses = addresses.filter(|(object, _)| objects.contains(object));
         let service_addresses = addresses
-            .map(|((group, name), it)| {
+            .map(|(ServiceKey { group, name }, it)| {
                 (format!("{group}/{name}"), smr_planning::format_addresses(it))
             })
             .collect();
@@ -125,7 +125,7 @@ impl ReplicasHandle<'_> {
         let all = || self.replicas_of(&key, &object.definition.spec);
         let replicas = named.map_or_else(all, |replica| Ok(vec![replica]))?;
         let [replica] = &replicas[..] else { return Ok(None) };
-        self.request_run(replica, &RunRequest::Restart(StopOptions::default()), actor).await?;
+        self.request_start(replica, &StartRequest::Restart(StopOptions::default()), actor).await?;
         let (revision, replicas) = (self.control.revision(), vec![replica.generated_name()]);
         Ok(Some(RestartResponse { revision, replicas, ..RestartResponse::default() }))
     }

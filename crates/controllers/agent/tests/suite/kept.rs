@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use smr_engine::{MemoryEngine, Operation, Program};
-use smr_model::{Bytes, EngineState, ReplicaKey, ReplicaState, RunRequest, StopOptions};
+use smr_model::{Bytes, EngineState, ReplicaKey, ReplicaState, StartRequest, StopOptions};
 
 use crate::support::{Node, calls_of, containers, kim};
 
@@ -14,12 +14,12 @@ fn web() -> ReplicaKey {
     ReplicaKey::new("shop", "web", 1)
 }
 
-async fn request(node: &Node, request: RunRequest) {
-    node.control.replicas().request_run(&web(), &request, &kim()).await.unwrap();
+async fn request(node: &Node, request: StartRequest) {
+    node.control.replicas().request_start(&web(), &request, &kim()).await.unwrap();
 }
 
 async fn until_exits(node: &Node, exits: u64, state: ReplicaState) {
-    let has_exits = |run: &smr_model::RunStatus| run.exits == exits;
+    let has_exits = |run: &smr_model::StartStatus| run.exits == exits;
     node.until("that many runs have ended", |all| {
         all.get(NAME).is_some_and(|it| it.state == state && it.run.as_ref().is_some_and(has_exits))
     })
@@ -60,7 +60,7 @@ async fn a_short_command_runs_once_per_start_although_the_agent_crashes() {
         let before = node.engine.container(NAME).unwrap().started_at;
         // The start takes effect, but the agent dies before it learns that.
         node.engine.set_latency(Operation::Inspect, Duration::from_millis(20));
-        request(&node, RunRequest::Start).await;
+        request(&node, StartRequest::Start).await;
         node.until_engine("it has run", |it| it.container(NAME).unwrap().started_at != before)
             .await;
         node.kill_agent().await;
@@ -95,11 +95,11 @@ async fn an_object_is_done_only_after_its_last_run_and_takes_its_anonymous_volum
     until_exits(&node, 0, ReplicaState::Stopped).await;
     assert!(!is_removed().await, "it was never started");
     for exits in 0..2 {
-        request(&node, RunRequest::Restart(StopOptions::default())).await;
+        request(&node, StartRequest::Restart(StopOptions::default())).await;
         assert!(!is_removed().await);
         until_exits(&node, exits, ReplicaState::Running).await;
     }
-    request(&node, RunRequest::Stop(StopOptions::default())).await;
+    request(&node, StartRequest::Stop(StopOptions::default())).await;
     until_exits(&node, 2, ReplicaState::Stopped).await;
     assert!(is_removed().await);
     node.until("its status is gone", |all| all.is_empty()).await;

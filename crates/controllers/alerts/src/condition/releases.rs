@@ -2,7 +2,7 @@
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
-    ContainerEnd, ProblemSubject, Release, ReleaseState, ReplicaState, ReplicaStatus, Rollout,
+    ContainerEnd, ProblemSubject, ProjectRelease, ReleaseState, ReplicaState, ReplicaStatus, Rollout,
     RolloutState, ServiceKey,
 };
 
@@ -84,7 +84,7 @@ fn has_failed_in(replica: &ReplicaStatus, generation: u64) -> bool {
 /// Returns the condition of a release whose step hangs, or whose renamed service has failed.
 fn release_condition(
     group: &str,
-    release: &Release,
+    release: &ProjectRelease,
     replicas: &[ReplicaStatus],
     now: Timestamp,
 ) -> Option<Condition> {
@@ -93,7 +93,7 @@ fn release_condition(
 
 fn running_steps<'a>(
     group: &'a str,
-    release: &'a Release,
+    release: &'a ProjectRelease,
     replicas: &'a [ReplicaStatus],
 ) -> impl Iterator<Item = &'a ReplicaStatus> {
     let replicas = if release.steps.is_empty() { &[] } else { replicas };
@@ -107,7 +107,7 @@ fn running_steps<'a>(
 
 fn hanging_step(
     group: &str,
-    release: &Release,
+    release: &ProjectRelease,
     replicas: &[ReplicaStatus],
     now: Timestamp,
 ) -> Option<Condition> {
@@ -127,7 +127,7 @@ fn hanging_step(
 }
 
 /// The failed service has no replica left, and its predecessor looks healthy.
-fn failed_takeover(group: &str, release: &Release) -> Option<Condition> {
+fn failed_takeover(group: &str, release: &ProjectRelease) -> Option<Condition> {
     let mut members = release.gates.iter().filter(|(name, _)| release.services.contains_key(*name));
     let (name, failure) = members.find_map(|(name, gate)| Some((name, gate.failure.as_ref()?)))?;
 
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_step_hangs_only_after_ten_minutes_and_a_service_never() {
-        let release = Release { steps: ["web-pre-1".to_owned()].into(), ..Release::default() };
+        let release = ProjectRelease { steps: ["web-pre-1".to_owned()].into(), ..ProjectRelease::default() };
         let is_hanging = |name: &str, minutes| {
             let status =
                 ReplicaStatus::new(ReplicaKey::new("shop", name, 1), "n", 1, Timestamp::UNIX_EPOCH);

@@ -155,7 +155,7 @@ async fn a_stopped_container_that_was_left_behind_does_not_delay_a_drain() {
     let mut status =
         smr_model::ReplicaStatus::new(replica.clone(), "node-2", 2, jiff::Timestamp::now());
     status.state = ReplicaState::Stopped;
-    status.run = Some(smr_model::RunStatus { is_left_behind: true, ..Default::default() });
+    status.run = Some(smr_model::StartStatus { is_left_behind: true, ..Default::default() });
     crate::support::put(&it.control, STATUSES.path((&replica, 2)), &status).await;
     it.set(2, &NodeSettings { availability: Availability::Drain, ..NodeSettings::default() }).await;
     until_told(&it, 1).await;

@@ -7,7 +7,7 @@ use std::{
 
 use smr_control::{Actor, Control};
 use smr_keyspace::{ASSIGNMENTS, OBJECTS, RELEASES, STATUSES};
-use smr_model::{Assignment, Release, ReleaseState, ReplicaKey, ReplicaState, Spec};
+use smr_model::{Assignment, ProjectRelease, ReleaseState, ReplicaKey, ReplicaState, Spec};
 use smr_pki::Role;
 use smr_wire::{ApplyQuery, ApplyResponse, AwaitedService, RollbackRequest, VerdictRequest};
 use tokio::task::JoinHandle;
@@ -76,7 +76,7 @@ impl Project {
         Self { it, diary, agents }
     }
 
-    fn release(&self) -> Release {
+    fn release(&self) -> ProjectRelease {
         self.it.control.row(&RELEASES.key("g")).unwrap().unwrap_or_default()
     }
 
@@ -87,7 +87,7 @@ impl Project {
     }
 
     async fn wait_for(&self, state: ReleaseState) {
-        let is_reached = |release: Release| {
+        let is_reached = |release: ProjectRelease| {
             let is_clean = state != ReleaseState::Ready || release.orphans.is_empty();
             release.is_started && release.status.state == state && is_clean
         };

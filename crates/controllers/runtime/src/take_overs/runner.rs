@@ -19,7 +19,7 @@ const QUORUM_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// What is applied. It is kept in memory only, because it may be large.
-pub(super) struct Release {
+pub(super) struct PendingApply {
     pub(super) apply: ApplyRequest,
     /// How long its replicas may take to become ready.
     pub(super) timeout: Duration,
@@ -33,7 +33,7 @@ pub(super) struct Runner {
     pub(super) revision: u64,
     pub(super) actor: Actor,
     /// `None` after a restart, and for a hand-back.
-    pub(super) release: Option<Release>,
+    pub(super) release: Option<PendingApply>,
     /// False only while this process knows that it has not sent the definitions.
     pub(super) may_be_applied: bool,
     /// Whether a parking was interrupted, so that the engine may still be stopping an old container.

@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn stopped_containers_are_not_blamed_for_a_drain_that_takes_long() {
         let mut stopped = on(2, 2, ReplicaState::Stopped);
-        stopped.run = Some(smr_model::RunStatus { is_left_behind: true, ..Default::default() });
+        stopped.run = Some(smr_model::StartStatus { is_left_behind: true, ..Default::default() });
         let evacuation = Evacuation::new(2, [on(2, 1, ReplicaState::Completed), stopped]);
         assert_eq!(evacuation.missing(), [""; 0]);
         assert_eq!(evacuation.staying(), ["containers/shop/shop-web-2: stopped"]);

@@ -6,9 +6,10 @@ use std::{
     net::Ipv4Addr,
 };
 
+use smr_model::ServiceKey;
 use proptest::prelude::*;
 use smr_mesh::{
-    Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, Service, ServicePlan,
+    Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, ServicePlan,
     ServiceView, SubnetKey, allocate_addresses, choose_subnet, service_block,
 };
 
@@ -16,17 +17,17 @@ use smr_mesh::{
 struct Cluster {
     config: NetworkConfig,
     leases: Leases,
-    services: BTreeMap<Service, BTreeSet<String>>,
-    present: BTreeMap<Service, Addresses>,
-    former: BTreeMap<Service, FormerAddresses>,
+    services: BTreeMap<ServiceKey, BTreeSet<String>>,
+    present: BTreeMap<ServiceKey, Addresses>,
+    former: BTreeMap<ServiceKey, FormerAddresses>,
 }
 
 fn config(range: &str, len: u8) -> NetworkConfig {
     NetworkConfig::new(range.parse().unwrap(), len, "wireguard")
 }
 
-fn service(number: u16) -> Service {
-    ("shop".to_owned(), format!("s{number}"))
+fn service(number: u16) -> ServiceKey {
+    ServiceKey::new("shop", format!("s{number}"))
 }
 
 fn networks(of: &[&str]) -> BTreeSet<String> {
@@ -84,7 +85,7 @@ impl Cluster {
         }
     }
 
-    fn address(&self, service: &Service, network: &str) -> Option<Ipv4Addr> {
+    fn address(&self, service: &ServiceKey, network: &str) -> Option<Ipv4Addr> {
         self.present.get(service)?.get(network).copied()
     }
 }
@@ -161,7 +162,7 @@ proptest! {
     ) {
         let mut cluster = Cluster::new(config("10.10.0.0/18", 26));
         // The last owner of each address.
-        let mut known: BTreeMap<Ipv4Addr, Service> = BTreeMap::new();
+        let mut known: BTreeMap<Ipv4Addr, ServiceKey> = BTreeMap::new();
         for (number, what, mask) in steps {
             let it = service(number);
             let before = cluster.present.clone();

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, OBJECTS, RUNS, STOPS};
 use smr_model::{
     DataJob, DataTask, GoDuration, JobKey, JobProgress, JobRun, JobState, Kind, OWN_JOB, ObjectKey,
-    ReplicaKey, RunIntent, Spec, Task, spec::ContainersSpec,
+    ReplicaKey, StartIntent, Spec, Task, spec::ContainersSpec,
 };
 use smr_state::Revision;
 
@@ -168,7 +168,7 @@ impl Plan<'_> {
         // `docker stop` has a record of its own.
         let kept = self.records.range(RUNS.of_service(&job.group, &job.name).query())?;
         for (replica, state, _) in RUNS.readable(&kept) {
-            if spec.keep_container && state.intent == RunIntent::Stop {
+            if spec.keep_container && state.intent == StartIntent::Stop {
                 replicas.remove(&replica.index);
             }
         }
@@ -215,7 +215,7 @@ impl Plan<'_> {
         let version = format!("{}/{}@{revision}", key.group, key.name);
         if state.tried_target != version {
             state.tried_target = version;
-            state.request_run();
+            state.request_start();
         }
         Ok(())
     }
@@ -226,7 +226,7 @@ impl Plan<'_> {
         self.guard_raw(&OBJECTS.key(replica.object()))?;
         let mut state = self.guard(&row)?.unwrap_or_default();
         if state.requested.is_empty() {
-            state.request_run();
+            state.request_start();
             self.put(&row, &state);
         }
         Ok(())

@@ -1,10 +1,10 @@
 //! Carries out a release: opens its gates, swaps orphans for their successors, and judges it.
 
-use smr_model::{ServiceKey, Gate, Kind, ObjectKey, Orphan, Release, ReleaseState, ReleaseStatus};
+use smr_model::{ServiceKey, Gate, Kind, ObjectKey, Orphan, ProjectRelease, ReleaseState, ReleaseStatus};
 
 /// Why the new generation of a service does not start.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Hold {
+pub(crate) enum GateState {
     /// It starts once this is over.
     Waiting(String),
     /// What it waits for has failed. It keeps its previous generation.
@@ -15,7 +15,7 @@ pub(crate) enum Hold {
     Displaced,
 }
 
-impl Hold {
+impl GateState {
     pub(crate) fn message(&self) -> &str {
         match self {
             Self::Waiting(message) | Self::Failed(message) | Self::Withdrawn(message) => message,
@@ -57,7 +57,7 @@ pub(super) struct Claim {
 }
 
 /// Returns whether a successor has no release of its own to return to.
-pub(super) fn is_newcomer(release: &Release, name: &str, has_been_ready: bool) -> bool {
+pub(super) fn is_newcomer(release: &ProjectRelease, name: &str, has_been_ready: bool) -> bool {
     let has_left = !release.services.contains_key(name);
     !has_been_ready && (has_left || release.created.contains(name))
 }
@@ -65,7 +65,7 @@ pub(super) fn is_newcomer(release: &Release, name: &str, has_been_ready: bool) -
 /// A release with the state of its services.
 pub(super) struct Progress<'a> {
     pub(super) group: &'a str,
-    pub(super) release: &'a Release,
+    pub(super) release: &'a ProjectRelease,
     /// Looks up a service by group and name.
     pub(super) facts: &'a dyn Fn(&str, &str) -> Option<ServiceFacts>,
     /// Looks up the claim of the named service on the place of an orphan.
@@ -99,7 +99,7 @@ impl Progress<'_> {
     /// An orphan can only return if all its successors leave, so they succeed or fail together.
     /// Returns what the others mean for one of them, unless they all work.
     pub(super) fn verdict_of_partners(&self, name: &str) -> Option<ReleaseStatus> {
-        let steps = self.steps_hold();
+        let steps = self.steps_state();
 
         for partner in self.partners_of(name) {
             if let Some(why) = self.failure_of(partner, steps.as_ref()) {
@@ -116,58 +116,58 @@ impl Progress<'_> {
     }
 
     /// Returns the services that must not start their current generation, by group and name.
-    pub(super) fn holds(&self) -> Vec<(ServiceKey, Hold)> {
-        let steps = self.steps_hold();
-        let mut holds = Vec::new();
+    pub(super) fn gate_states(&self) -> Vec<(ServiceKey, GateState)> {
+        let steps = self.steps_state();
+        let mut gate_states = Vec::new();
 
         for (name, gate) in &self.release.gates {
             if self.service(name).is_some_and(|facts| self.is_rolled_back(name, &facts)) {
                 continue;
             }
             // A gate holds until its removal is stored, so that a new leader never closes it again.
-            let hold = self.gate_hold(name, gate, steps.as_ref());
-            let hold = hold.unwrap_or_else(|| self.successor_hold(name));
-            holds.push(((self.group.to_owned(), name.clone()), hold));
+            let gate_state = self.gate_state(name, gate, steps.as_ref());
+            let gate_state = gate_state.unwrap_or_else(|| self.successor_state(name));
+            gate_states.push((ServiceKey::new(self.group, name), gate_state));
         }
 
         for Orphan { key, .. } in self.release.orphans.iter().filter(|it| it.is_displaced) {
-            holds.push(((key.group.clone(), key.name.clone()), Hold::Displaced));
+            gate_states.push((key.service(), GateState::Displaced));
         }
-        holds
+        gate_states
     }
 
-    fn successor_hold(&self, name: &str) -> Hold {
+    fn successor_state(&self, name: &str) -> GateState {
         let orphan = self.displaced_by(name).next();
         let message = orphan.map(|orphan| format!("waiting for `{}` to stop", orphan.key.short()));
-        Hold::Waiting(message.unwrap_or_default())
+        GateState::Waiting(message.unwrap_or_default())
     }
 
     /// Returns what keeps a gate closed, apart from orphans.
-    fn gate_hold(&self, name: &str, gate: &Gate, steps: Option<&Hold>) -> Option<Hold> {
+    fn gate_state(&self, name: &str, gate: &Gate, steps: Option<&GateState>) -> Option<GateState> {
         if let Some(failure) = &gate.failure {
-            return Some(Hold::Withdrawn(failure.clone()));
+            return Some(GateState::Withdrawn(failure.clone()));
         }
         if !self.release.services.contains_key(name) {
-            return Some(Hold::Waiting("it left the project before it was released".to_owned()));
+            return Some(GateState::Waiting("it left the project before it was released".to_owned()));
         }
 
         let steps = steps.filter(|_| gate.awaits_steps).cloned();
-        let previous_run = gate.awaits_previous_run.then(|| self.previous_run_hold(name)).flatten();
+        let previous_run = gate.awaits_previous_run.then(|| self.previous_run_state(name)).flatten();
         let dependencies = gate.after.iter().filter_map(|dependency| self.wait_for(dependency));
 
         dependencies.chain(steps).chain(previous_run).max()
     }
 
-    fn steps_hold(&self) -> Option<Hold> {
+    fn steps_state(&self) -> Option<GateState> {
         self.release.steps.iter().filter_map(|step| self.wait_for(step)).max()
     }
 
     /// Returns why dependents must wait: the service is not ready, or the step has not succeeded.
-    fn wait_for(&self, name: &str) -> Option<Hold> {
+    fn wait_for(&self, name: &str) -> Option<GateState> {
         let label = format!("`{}/{name}`", self.group);
         let is_step = self.release.steps.contains(name);
         let goal = if is_step { " to complete" } else { "" };
-        let waiting = Some(Hold::Waiting(format!("waiting for {label}{goal}")));
+        let waiting = Some(GateState::Waiting(format!("waiting for {label}{goal}")));
 
         // A large apply takes several transactions, and stores the release in the first.
         let released = self.release.services.get(name).copied().unwrap_or_default();
@@ -175,7 +175,7 @@ impl Progress<'_> {
             return waiting;
         };
         if self.is_rolled_back(name, &facts) {
-            return Some(Hold::Failed(format!("{label} was rolled back")));
+            return Some(GateState::Failed(format!("{label} was rolled back")));
         }
         // Until its own gate opens, its status may still be that of an earlier attempt.
         if self.release.gates.contains_key(name) {
@@ -184,7 +184,7 @@ impl Progress<'_> {
 
         match facts.status.state {
             ReleaseState::Failed | ReleaseState::RolledBack => {
-                Some(Hold::Failed(format!("{label} has failed")))
+                Some(GateState::Failed(format!("{label} has failed")))
             }
             _ if facts.has_completed || facts.awaits_placement => None,
             ReleaseState::Ready if !is_step => None,
@@ -200,28 +200,28 @@ impl Progress<'_> {
     }
 
     /// A migration that is cut off can leave half of a schema, so only a user may cancel one.
-    fn previous_run_hold(&self, name: &str) -> Option<Hold> {
+    fn previous_run_state(&self, name: &str) -> Option<GateState> {
         let facts = self.service(name)?;
         let is_cancelled =
             facts.is_restart && Some(&facts.generation) > self.release.services.get(name);
 
         (facts.runs_previous && !is_cancelled).then(|| {
             let job = format!("{}/{name}", self.group);
-            Hold::Waiting(format!(
+            GateState::Waiting(format!(
                 "waiting for the previous run of `{job}` to end; `smrctl restart {job}` cancels that run"
             ))
         })
     }
 
     /// Returns the release as it should be stored now.
-    pub(super) fn advance(&self) -> Release {
-        let mut next = Release { is_started: true, ..self.release.clone() };
-        let steps = self.steps_hold();
+    pub(super) fn advance(&self) -> ProjectRelease {
+        let mut next = ProjectRelease { is_started: true, ..self.release.clone() };
+        let steps = self.steps_state();
 
         for (name, gate) in &self.release.gates {
             let is_rolled_back =
                 self.service(name).is_some_and(|it| self.is_rolled_back(name, &it));
-            let may_start = self.gate_hold(name, gate, steps.as_ref()).is_none();
+            let may_start = self.gate_state(name, gate, steps.as_ref()).is_none();
             let is_removed =
                 !self.release.services.contains_key(name) && self.service(name).is_none();
 
@@ -240,7 +240,7 @@ impl Progress<'_> {
     }
 
     /// Stops the orphans whose place a service takes. Returns whether all their containers are gone.
-    fn make_way_for(&self, name: &str, next: &mut Release) -> bool {
+    fn make_way_for(&self, name: &str, next: &mut ProjectRelease) -> bool {
         // Beside a successor that has failed, the orphan has to keep serving.
         if self.displaced_by(name).any(|orphan| self.has_failed_successor(orphan)) {
             return false;
@@ -282,7 +282,7 @@ impl Progress<'_> {
 
     /// Takes the new successors of an orphan away once one of its successors has failed. A service
     /// that has served before is not taken away: its rollout rolls it back.
-    fn withdraw_failed_successors(&self, steps: Option<&Hold>, next: &mut Release) {
+    fn withdraw_failed_successors(&self, steps: Option<&GateState>, next: &mut ProjectRelease) {
         let is_new = |name: &&String| {
             self.service(name).is_some_and(|it| is_newcomer(self.release, name, it.has_been_ready))
         };
@@ -299,7 +299,7 @@ impl Progress<'_> {
 
     /// A renamed database may work, and its migration fail. The old code then keeps running and
     /// needs the old name, so the successor goes, unless other code has moved over to it.
-    fn withdraw_unused_successors(&self, steps: Option<&Hold>, next: &mut Release) {
+    fn withdraw_unused_successors(&self, steps: Option<&GateState>, next: &mut ProjectRelease) {
         let services =
             || self.release.services.keys().filter(|it| !self.release.steps.contains(*it));
 
@@ -323,7 +323,7 @@ impl Progress<'_> {
     }
 
     /// Returns why a service of this release will not become ready.
-    fn failure_of(&self, name: &str, steps: Option<&Hold>) -> Option<String> {
+    fn failure_of(&self, name: &str, steps: Option<&GateState>) -> Option<String> {
         let facts = self.service(name).filter(|_| self.release.services.contains_key(name))?;
         if self.is_rolled_back(name, &facts) {
             return Some(format!("`{}/{name}` was rolled back", self.group));
@@ -332,14 +332,14 @@ impl Progress<'_> {
         let Some(gate) = self.release.gates.get(name) else {
             return (facts.status.state == ReleaseState::Failed).then_some(facts.status.message);
         };
-        match self.gate_hold(name, gate, steps)? {
-            Hold::Failed(why) | Hold::Withdrawn(why) => Some(why),
-            Hold::Waiting(_) | Hold::Displaced => None,
+        match self.gate_state(name, gate, steps)? {
+            GateState::Failed(why) | GateState::Withdrawn(why) => Some(why),
+            GateState::Waiting(_) | GateState::Displaced => None,
         }
     }
 
     /// An orphan stays away only while a successor runs in its place, or is about to.
-    fn bring_back_orphans(&self, steps: Option<&Hold>, next: &mut Release) {
+    fn bring_back_orphans(&self, steps: Option<&GateState>, next: &mut ProjectRelease) {
         for (orphan, next) in self.release.orphans.iter().zip(&mut next.orphans) {
             let needs_place = |name: &String| {
                 let claim = (self.claim)(name, &orphan.key);
@@ -352,9 +352,9 @@ impl Progress<'_> {
     }
 
     /// Returns whether a successor may get a replica without waiting for the orphan once more.
-    fn may_start(&self, name: &str, orphan: &Orphan, steps: Option<&Hold>) -> bool {
+    fn may_start(&self, name: &str, orphan: &Orphan, steps: Option<&GateState>) -> bool {
         self.release.gates.get(name).is_none_or(|gate| {
-            self.gate_hold(name, gate, steps).is_none() && !self.has_failed_successor(orphan)
+            self.gate_state(name, gate, steps).is_none() && !self.has_failed_successor(orphan)
         })
     }
 

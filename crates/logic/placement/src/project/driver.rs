@@ -4,32 +4,32 @@ use std::collections::BTreeMap;
 
 use smr_keyspace::Row;
 use smr_model::{ServiceKey, 
-    Assignment, ObjectKey, Reason, ReasonCode, Release, ReleaseState, ReplicaKey, ReplicaState,
+    Assignment, ObjectKey, Reason, ReasonCode, ProjectRelease, ReleaseState, ReplicaKey, ReplicaState,
     Spec,
 };
 use smr_state::Revision;
 
-use super::advance::{Hold, Progress, ServiceFacts};
+use super::advance::{GateState, Progress, ServiceFacts};
 use crate::{
     AssignmentBatch, Controller, GenerationCause,  controller::Scope, object::Object,
 };
 
 impl Controller {
-    pub(crate) fn apply_release(&mut self, group: String, row: Row<Release>, revision: Revision) {
+    pub(crate) fn apply_release(&mut self, group: String, row: Row<ProjectRelease>, revision: Revision) {
         match row {
             Row::Present(release) => drop(self.releases.insert(group.clone(), (release, revision))),
             Row::Deleted => drop(self.releases.remove(&group)),
             // Keep the last known gates: without them, new code would start before its steps.
             Row::Unreadable(_) => return,
         }
-        self.mark_shared_takeovers(&group);
+        self.mark_shared_successions(&group);
         self.dirty_releases.insert(group);
     }
 
     /// Notes that a change of a service may advance a release.
     pub(crate) fn mark_release_of(&mut self, service: &ServiceKey) {
         // An orphan is in another group than its release if the project was renamed.
-        let holder = self.holds.get(service).map(|(group, _)| group);
+        let holder = self.gate_states.get(service).map(|(group, _)| group);
 
         for group in holder.into_iter().chain([&service.group]) {
             let is_active = self.releases.get(group).is_some_and(|(release, _)| {
@@ -41,17 +41,17 @@ impl Controller {
         }
     }
 
-    pub(crate) fn hold_of(&self, service: &ServiceKey) -> Option<&Hold> {
-        self.holds.get(service).map(|(_, hold)| hold)
+    pub(crate) fn gate_state_of(&self, service: &ServiceKey) -> Option<&GateState> {
+        self.gate_states.get(service).map(|(_, gate_state)| gate_state)
     }
 
     /// Returns whether a service must have no replica on any node.
     pub(crate) fn is_withheld(&self, service: &ServiceKey) -> bool {
-        match self.hold_of(service) {
+        match self.gate_state_of(service) {
             None => false,
-            Some(Hold::Withdrawn(_) | Hold::Displaced) => true,
+            Some(GateState::Withdrawn(_) | GateState::Displaced) => true,
             // It has no previous generation that could serve meanwhile.
-            Some(Hold::Waiting(_) | Hold::Failed(_)) => {
+            Some(GateState::Waiting(_) | GateState::Failed(_)) => {
                 self.objects.get(service).is_some_and(|object| {
                     object.own_assignments().all(|(_, (assignment, _))| is_withheld(assignment))
                 })
@@ -66,14 +66,14 @@ impl Controller {
         self.searching.remove(service);
         self.objects_creating_volumes.remove(service);
 
-        let (Some(hold), Some(object)) = (self.hold_of(service), self.objects.get(service)) else {
+        let (Some(gate_state), Some(object)) = (self.gate_state_of(service), self.objects.get(service)) else {
             return;
         };
         let Some(current) = object.current() else { return };
         batch.require(&current.definition.key(), current.revision);
 
         // An orphan returns as it was. Any other service starts anew, with its current generation.
-        let is_orphan = *hold == Hold::Displaced;
+        let is_orphan = *gate_state == GateState::Displaced;
         if let Some((_, revision)) = object.rollout.as_ref().filter(|_| !is_orphan) {
             batch.delete_rollout(&service.group, &service.name, *revision);
         }
@@ -82,7 +82,7 @@ impl Controller {
             let after = Assignment {
                 node: None,
                 generation: if is_orphan { before.generation } else { current.generation },
-                reason: Some(Reason::new(ReasonCode::NoNode, hold.message())),
+                reason: Some(Reason::new(ReasonCode::NoNode, gate_state.message())),
                 search: None,
                 ..before.clone()
             };
@@ -95,15 +95,15 @@ impl Controller {
     /// Recomputes which services their releases hold back, and marks those for which that changes.
     pub(crate) fn update_holds(&mut self) {
         for group in self.dirty_releases.clone() {
-            let holds = self.with_progress(&group, |progress| progress.holds()).unwrap_or_default();
+            let gate_states = self.with_progress(&group, |progress| progress.gate_states()).unwrap_or_default();
             let mut before: BTreeMap<_, _> =
-                self.holds.extract_if(.., |_, (holder, _)| *holder == group).collect();
+                self.gate_states.extract_if(.., |_, (holder, _)| *holder == group).collect();
 
-            for (service, hold) in holds {
-                if before.remove(&service).is_none_or(|(_, known)| known != hold) {
+            for (service, gate_state) in gate_states {
+                if before.remove(&service).is_none_or(|(_, known)| known != gate_state) {
                     self.mark(service.clone(), Scope::Placement);
                 }
-                self.holds.insert(service, (group.clone(), hold));
+                self.gate_states.insert(service, (group.clone(), gate_state));
             }
             for service in before.into_keys() {
                 self.mark(service, Scope::Placement);

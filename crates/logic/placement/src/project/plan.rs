@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use smr_model::{
-    Definition, Gate, Kind, ObjectKey, Orphan, Release, ReleaseState, Spec, published_ports,
+    Definition, Gate, Kind, ObjectKey, Orphan, ProjectRelease, ReleaseState, Spec, published_ports,
     spec::{Condition, ContainersSpec},
 };
 use smr_reconcile::Writer;
@@ -60,14 +60,14 @@ pub struct ProjectChange<'a> {
     /// The `volume` objects, which say what a mount means on the engine.
     pub volumes: &'a BTreeMap<ObjectKey, Definition>,
     /// The project's current release, without gates of services that no longer exist.
-    pub previous: Option<&'a Release>,
+    pub previous: Option<&'a ProjectRelease>,
 }
 
 /// The result of [`plan_release`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReleasePlan {
     /// The release to store, unless the previous one stays.
-    pub release: Option<Release>,
+    pub release: Option<ProjectRelease>,
     /// The orphans that the apply removes itself.
     pub remove_now: Vec<ObjectKey>,
     /// The interruptions that the release cannot avoid.
@@ -110,7 +110,7 @@ impl<'a> Member<'a> {
 
 /// Plans the release of an apply. What the previous release has not finished becomes part of it.
 pub fn plan_release(change: &ProjectChange<'_>, now: Timestamp) -> ReleasePlan {
-    let no_release = Release::default();
+    let no_release = ProjectRelease::default();
     let previous = change.previous.unwrap_or(&no_release);
 
     let starts_something = change.members.iter().any(|member| {
@@ -163,13 +163,13 @@ fn rename_warning(orphan: &Orphan, change: &ProjectChange<'_>) -> Option<String>
 }
 
 /// Starts the record of a release with its services and steps.
-fn record_members(change: &ProjectChange<'_>, previous: &Release, now: Timestamp) -> Release {
-    let mut release = Release {
+fn record_members(change: &ProjectChange<'_>, previous: &ProjectRelease, now: Timestamp) -> ProjectRelease {
+    let mut release = ProjectRelease {
         number: previous.number + 1,
         time: now,
         by: change.author.name.to_owned(),
         commit: change.author.commit.to_owned(),
-        ..Release::default()
+        ..ProjectRelease::default()
     };
     let is_unfinished = previous.status.state != ReleaseState::Ready;
     // A service that has been up has a release of its own to return to.
@@ -207,8 +207,8 @@ fn record_members(change: &ProjectChange<'_>, previous: &Release, now: Timestamp
 fn plan_orphan(
     orphan: &StoredOrphan<'_>,
     change: &ProjectChange<'_>,
-    previous: &Release,
-    release: &Release,
+    previous: &ProjectRelease,
+    release: &ProjectRelease,
 ) -> Orphan {
     let earlier = find_orphan(previous, orphan);
     let collides = |other: &Definition| collide(orphan.definition, other, change.volumes);
@@ -242,8 +242,8 @@ fn plan_orphan(
 
 fn plan_gates(
     change: &ProjectChange<'_>,
-    previous: &Release,
-    release: &Release,
+    previous: &ProjectRelease,
+    release: &ProjectRelease,
 ) -> BTreeMap<String, Gate> {
     let members: BTreeMap<&str, &Member<'_>> =
         change.members.iter().map(|member| (member.name(), member)).collect();
@@ -349,12 +349,12 @@ pub(super) fn collide(
     shares_volume || shares_port || shares_host_network
 }
 
-fn find_orphan<'r>(release: &'r Release, orphan: &StoredOrphan<'_>) -> Option<&'r Orphan> {
+fn find_orphan<'r>(release: &'r ProjectRelease, orphan: &StoredOrphan<'_>) -> Option<&'r Orphan> {
     release.orphans.iter().find(|known| known.uid == orphan.uid)
 }
 
 /// Returns whether a service had left the project and made way for a successor.
-fn is_displaced(release: &Release, name: &str) -> bool {
+fn is_displaced(release: &ProjectRelease, name: &str) -> bool {
     let is_service = |key: &ObjectKey| key.kind == Kind::Containers && key.name == name;
     release.orphans.iter().any(|orphan| orphan.is_displaced && is_service(&orphan.key))
 }

@@ -71,7 +71,7 @@ impl Story {
         let it = RolloutInput {
             has_started: statuses
                 .any(|status| status.ready && status.generation == self.generation),
-            takeover: None,
+            succession: None,
             uid: "uid",
             generation: self.generation,
             policy: &self.policy,

@@ -9,7 +9,7 @@ use smr_keyspace::{NAMES, OBJECTS, Raw, RowKey};
 use smr_model::{Definition, Kind, ObjectKey, Spec};
 use smr_state::KeyValue;
 
-use crate::{Error, Planner, Step};
+use crate::{Error, Planner, TxnPart};
 
 fn container_name(definition: &Definition) -> Option<&str> {
     let Spec::Containers(spec, _) = &definition.spec else { return None };
@@ -56,17 +56,17 @@ impl Planner<'_> {
         Ok(has_name.then_some(key))
     }
 
-    /// Adds operations to `step` that reserve the definition's name and release the name of
+    /// Adds operations to `part` that reserve the definition's name and release the name of
     /// `before`.
     pub(crate) fn reserve_container_name(
         &self,
         definition: &Definition,
         before: Option<&KeyValue>,
-        step: &mut Step,
+        part: &mut TxnPart,
     ) -> Result<(), Error> {
         let (key, name) = (definition.key(), container_name(definition));
         if let Some(before) = before {
-            self.release_container_name(before, name, step)?;
+            self.release_container_name(before, name, part)?;
         }
         let Some(name) = name else { return Ok(()) };
         // Read the revision before the holder, so that a concurrent reservation fails the compare.
@@ -79,24 +79,24 @@ impl Planner<'_> {
         if let Some(other) = other {
             return Err(taken(key, other));
         }
-        step.compares.push(reservation(name).unchanged(seen));
-        step.add([reservation(name).put_raw(OBJECTS.path(&key))]);
+        part.compares.push(reservation(name).unchanged(seen));
+        part.add([reservation(name).put_raw(OBJECTS.path(&key))]);
         Ok(())
     }
 
-    /// Adds an operation to `step` that releases a stored object's name, unless it equals `kept`.
+    /// Adds an operation to `part` that releases a stored object's name, unless it equals `kept`.
     pub(crate) fn release_container_name(
         &self,
         stored: &KeyValue,
         kept: Option<&str>,
-        step: &mut Step,
+        part: &mut TxnPart,
     ) -> Result<(), Error> {
         let Ok(object) = self.decode(stored) else { return Ok(()) };
         let name = container_name(&object.definition).filter(|name| Some(*name) != kept);
         if let Some(path) = name.map(reservation)
             && self.raw_row(&path)?.is_some_and(|kv| kv.value == stored.key.as_bytes())
         {
-            step.add([path.delete()]);
+            part.add([path.delete()]);
         }
         Ok(())
     }

@@ -12,16 +12,16 @@ use smr_model::{
 };
 use smr_wire::{ApplyAction, Warning};
 
-use crate::{Error, Planner, Step};
+use crate::{Error, Planner, TxnPart};
 
 impl Planner<'_> {
-    /// Adds to `step` the operations that create or remove the object's virtual address record.
+    /// Adds to `part` the operations that create or remove the object's virtual address record.
     pub(crate) fn decide_endpoint(
         &self,
         definition: &Definition,
         is_new: bool,
         is_compose_service: bool,
-        step: &mut Step,
+        part: &mut TxnPart,
     ) -> Result<(), Error> {
         let Spec::Containers(spec, _) = &definition.spec else { return Ok(()) };
         let key = definition.key();
@@ -37,20 +37,20 @@ impl Planner<'_> {
             None => is_compose_service && spec.suits_virtual_address(),
         };
         if needs_vip && !exists {
-            step.compares.push(path.unchanged(0));
-            step.ops.push(path.put(&ServiceAddresses::default()));
+            part.compares.push(path.unchanged(0));
+            part.ops.push(path.put(&ServiceAddresses::default()));
         } else if !needs_vip {
-            self.remove_service_addresses(&key, step)?;
+            self.remove_service_addresses(&key, part)?;
         }
         Ok(())
     }
 
-    /// Adds to `step` the operations that release the object's virtual addresses. They stay
+    /// Adds to `part` the operations that release the object's virtual addresses. They stay
     /// reserved for it for a while.
     pub(crate) fn remove_service_addresses(
         &self,
         key: &ObjectKey,
-        step: &mut Step,
+        part: &mut TxnPart,
     ) -> Result<(), Error> {
         let Some(service) = service_of(key) else { return Ok(()) };
         let (current, former) =
@@ -61,8 +61,8 @@ impl Planner<'_> {
             .map(|(it, seen)| (it.addresses, seen))
             .unwrap_or_default();
         addresses.extend(released.addresses);
-        step.compares.extend([current.unchanged(revision), former.unchanged(seen)]);
-        step.ops.extend([
+        part.compares.extend([current.unchanged(revision), former.unchanged(seen)]);
+        part.ops.extend([
             current.delete(),
             former.put(&FormerServiceAddresses {
                 addresses,

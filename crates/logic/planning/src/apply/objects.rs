@@ -12,8 +12,8 @@ use smr_state::KeyValue;
 use smr_wire::{ApplyAction, ApplyResult, FieldChange, Warning};
 
 use crate::{
-    Actor, ApplyRequest, DecryptedObject, Error, Home, MAX_STEP_BYTES, Planner, Precondition,
-    Replacement, Resolved, Step,
+    Actor, ApplyRequest, DecryptedObject, Error, Home, MAX_PART_BYTES, Planner, Precondition,
+    Replacement, Resolved, TxnPart,
     apply::{
         container_name,
         engine_name::engine_name,
@@ -30,7 +30,7 @@ use crate::{
         impact::{LookupChange, LookupImpact},
         retention::Referenced,
     },
-    step::merge_linked,
+    txn_part::merge_linked,
     stored::{inputs::Versions, record::unmask},
     to_value,
 };
@@ -95,7 +95,7 @@ type Planned = Vec<(usize, ApplyResult)>;
 
 /// The planned objects of an apply.
 pub(crate) struct ObjectPlan {
-    pub(crate) steps: Vec<Step>,
+    pub(crate) parts: Vec<TxnPart>,
     /// One for each definition, and for each other object that looks up a changed one.
     pub(crate) results: Planned,
     /// Warnings for the user, for example about changing owned objects.
@@ -167,17 +167,17 @@ impl Planner<'_> {
             conflicts,
             nodes: OnceLock::new(),
         };
-        let (mut results, steps) = self.plan_all(&comparisons, &request)?;
+        let (mut results, parts) = self.plan_all(&comparisons, &request)?;
 
-        let steps = if let Some(mut steps) = merge_linked(steps) {
-            admission.guard_and_order(&mut steps);
-            steps
+        let parts = if let Some(mut parts) = merge_linked(parts) {
+            admission.guard_and_order(&mut parts);
+            parts
         } else {
             request.pin_new_versions();
-            let mut steps;
-            (results, steps) = self.plan_all(&comparisons, &request)?;
-            admission.guard(&mut steps);
-            order_pins_first(steps)
+            let mut parts;
+            (results, parts) = self.plan_all(&comparisons, &request)?;
+            admission.guard(&mut parts);
+            order_pins_first(parts)
         };
 
         let mut warnings = self.change_warnings(&comparisons, &results, &request)?;
@@ -193,7 +193,7 @@ impl Planner<'_> {
         warnings.extend(volume_warnings);
 
         let affected = request.affected.into_keys().collect();
-        Ok(ObjectPlan { steps, results, warnings, displaced: admission.displaced, affected })
+        Ok(ObjectPlan { parts, results, warnings, displaced: admission.displaced, affected })
     }
 
     /// Loads the stored object of each definition, and checks the preconditions.
@@ -307,13 +307,13 @@ impl Planner<'_> {
         &self,
         comparisons: &[(usize, Comparison)],
         request: &Request<'_>,
-    ) -> Result<(Planned, Vec<Step>), Error> {
+    ) -> Result<(Planned, Vec<TxnPart>), Error> {
         let count = request.asked;
-        let (mut planned, mut steps) = (Vec::new(), Vec::new());
+        let (mut planned, mut parts) = (Vec::new(), Vec::new());
         for (index, it) in comparisons {
-            let (result, step) = self.plan_one(*index, it, request)?;
+            let (result, part) = self.plan_one(*index, it, request)?;
             planned.push((*index, result));
-            steps.extend(step);
+            parts.extend(part);
         }
         let requested: BTreeSet<ObjectKey> =
             comparisons.iter().map(|(_, it)| it.wanted.key()).collect();
@@ -324,13 +324,13 @@ impl Planner<'_> {
             let stored = self.decode(&kv)?;
             let wanted = stored.definition.clone();
             let it = Comparison { kv: Some(kv), stored: Some(stored), former: None, wanted };
-            let (result, step) = self.plan_one(count + index, &it, request)?;
+            let (result, part) = self.plan_one(count + index, &it, request)?;
             if result.action != ApplyAction::Unchanged {
                 planned.push((count + index, result));
             }
-            steps.extend(step);
+            parts.extend(part);
         }
-        Ok((planned, steps))
+        Ok((planned, parts))
     }
 
     /// The node that a stored object counts as applied at after this apply.
@@ -358,7 +358,7 @@ impl Planner<'_> {
         index: usize,
         it: &Comparison,
         request: &Request<'_>,
-    ) -> Result<(ApplyResult, Option<Step>), Error> {
+    ) -> Result<(ApplyResult, Option<TxnPart>), Error> {
         let Comparison { kv, stored, wanted, .. } = it;
         let Some(stored) = stored else { return self.plan_creation(index, it, request) };
         check_docker_id(wanted, &stored.definition)?;
@@ -391,9 +391,9 @@ impl Planner<'_> {
 
         let object = self.updated_object(&update, request)?;
         let event = self.change_event(&update, &object, &changes, request.actor);
-        let step = self.build_step(index, &object, kv.as_ref(), Some(event), request)?;
+        let part = self.build_part(index, &object, kv.as_ref(), Some(event), request)?;
         let generation = object.generation;
-        Ok((ApplyResult { key, action: ApplyAction::Updated, generation, changes }, Some(step)))
+        Ok((ApplyResult { key, action: ApplyAction::Updated, generation, changes }, Some(part)))
     }
 
     /// Plans an object that is not stored.
@@ -402,7 +402,7 @@ impl Planner<'_> {
         index: usize,
         it: &Comparison,
         request: &Request<'_>,
-    ) -> Result<(ApplyResult, Option<Step>), Error> {
+    ) -> Result<(ApplyResult, Option<TxnPart>), Error> {
         let Comparison { former, wanted, .. } = it;
         let key = wanted.key();
         if let Some(other) = engine_name(&key).and_then(|name| request.names.get(&name))
@@ -418,10 +418,10 @@ impl Planner<'_> {
         object.inputs.learn(request.digests.get(&key).unwrap_or(&Resolved::default()));
 
         let event = self.event("applied", key.clone(), "applied", request.actor);
-        let step = self.build_step(index, &object, None, Some(event), request)?;
+        let part = self.build_part(index, &object, None, Some(event), request)?;
         let result =
             ApplyResult { key, action: ApplyAction::Created, generation, changes: Vec::new() };
-        Ok((result, Some(step)))
+        Ok((result, Some(part)))
     }
 
     /// Returns whether an object needs a new generation even if its definition stays.
@@ -444,7 +444,7 @@ impl Planner<'_> {
         update: &Update<'_>,
         before: Option<&KeyValue>,
         request: &Request<'_>,
-    ) -> Result<(ApplyResult, Option<Step>), Error> {
+    ) -> Result<(ApplyResult, Option<TxnPart>), Error> {
         let Update { stored, wanted, impact, resolved, .. } = *update;
         let result = ApplyResult {
             key: wanted.key(),
@@ -457,8 +457,8 @@ impl Planner<'_> {
         };
 
         let object = DecryptedObject { inputs, ..stored.clone() };
-        let step = self.build_step(index, &object, before, None, request)?;
-        Ok((result, Some(step)))
+        let part = self.build_part(index, &object, before, None, request)?;
+        Ok((result, Some(part)))
     }
 
     /// Lists what an update changes: fields, looked-up objects, images and the node. Fails if the
@@ -610,42 +610,42 @@ impl Planner<'_> {
         }
     }
 
-    /// Builds the step that replaces `before` with `object`, including lookup versions, virtual
+    /// Builds the part that replaces `before` with `object`, including lookup versions, virtual
     /// addresses and the name reservation.
-    fn build_step(
+    fn build_part(
         &self,
         index: usize,
         object: &DecryptedObject,
         before: Option<&KeyValue>,
         event: Option<Event>,
         request: &Request<'_>,
-    ) -> Result<Step, Error> {
+    ) -> Result<TxnPart, Error> {
         let key = object.key();
-        let mut step = self.write_step(object, before, event)?;
-        step.indexes.push(index);
+        let mut part = self.write_part(object, before, event)?;
+        part.indexes.push(index);
         let path = OBJECTS.key(&key);
         if let Some(changed) = request.changed.get(&key) {
             if let Some(before) = before {
                 let referenced = get_or_try_init(&request.referenced, || self.referenced(&[]))?;
-                step.add(self.version_ops(&key, before, changed.from, referenced)?);
+                part.add(self.version_ops(&key, before, changed.from, referenced)?);
             }
-            step.links.insert(key.clone());
+            part.links.insert(key.clone());
         }
         if let Some(impact) = request.affected.get(&key) {
-            step.links.extend(impact.old_versions.keys().filter_map(|path| OBJECTS.parse(path)));
+            part.links.extend(impact.old_versions.keys().filter_map(|path| OBJECTS.parse(path)));
         }
-        if step.bytes > MAX_STEP_BYTES {
+        if part.bytes > MAX_PART_BYTES {
             return Err(Error::TooLarge {
                 key: key.to_string(),
-                bytes: step.bytes,
-                limit: MAX_STEP_BYTES,
+                bytes: part.bytes,
+                limit: MAX_PART_BYTES,
             });
         }
         let is_service = request.apply.is_compose_service(&key);
-        self.decide_endpoint(&object.definition, before.is_none(), is_service, &mut step)?;
-        let compare = self.reserve_engine_name(&key, &path, &mut step.ops)?;
-        step.compares.extend(compare);
-        Ok(step)
+        self.decide_endpoint(&object.definition, before.is_none(), is_service, &mut part)?;
+        let compare = self.reserve_engine_name(&key, &path, &mut part.ops)?;
+        part.compares.extend(compare);
+        Ok(part)
     }
 
     /// Returns the next generation of an object with another definition. It keeps the image digests.
@@ -668,25 +668,25 @@ impl Planner<'_> {
         next: DecryptedObject,
         event: Event,
         actor: &Actor,
-    ) -> Result<Vec<Step>, Error> {
+    ) -> Result<Vec<TxnPart>, Error> {
         let stored = self.decode(before)?;
         let change = Replacement { wanted: &next.definition, stored: Some(&stored.definition) };
         crate::checks::socket_roles::check_socket_roles(&[change], actor)?;
         let admission = self.admit_ingress(&[change])?;
 
         let next = DecryptedObject { updated: self.now, updated_by: actor.name.clone(), ..next };
-        let mut steps = vec![self.write_step(&next, Some(before), Some(event))?];
-        admission.guard(&mut steps);
-        Ok(steps)
+        let mut parts = vec![self.write_part(&next, Some(before), Some(event))?];
+        admission.guard(&mut parts);
+        Ok(parts)
     }
 
-    /// Builds a step that replaces `before` with `object` and updates the history.
-    pub(crate) fn write_step(
+    /// Builds a part that replaces `before` with `object` and updates the history.
+    pub(crate) fn write_part(
         &self,
         object: &DecryptedObject,
         before: Option<&KeyValue>,
         event: Option<Event>,
-    ) -> Result<Step, Error> {
+    ) -> Result<TxnPart, Error> {
         let mut object = self.with_recorded_images(object, before)?;
         let key = object.key();
         if let Some(before) = before.filter(|_| key.kind == Kind::Containers) {
@@ -699,9 +699,9 @@ impl Planner<'_> {
         let value = object.encode(self.cipher)?;
         let mut ops = self.history_ops(&object, &value, before)?;
         ops.push(path.put_raw(value));
-        let mut step = Step::new(&path, before.map_or(0, |kv| kv.mod_revision), ops, event);
-        self.reserve_container_name(&object.definition, before, &mut step)?;
-        Ok(step)
+        let mut part = TxnPart::new(&path, before.map_or(0, |kv| kv.mod_revision), ops, event);
+        self.reserve_container_name(&object.definition, before, &mut part)?;
+        Ok(part)
     }
 }
 
@@ -736,12 +736,12 @@ fn changed_lookups(comparisons: &[(usize, Comparison)]) -> BTreeMap<ObjectKey, L
     comparisons.iter().filter_map(|(_, it)| lookup_change(it)).collect()
 }
 
-/// Orders steps that do not fit in one transaction: first the generations that pin new versions,
+/// Orders parts that do not fit in one transaction: first the generations that pin new versions,
 /// then the looked-up objects.
-fn order_pins_first(mut steps: Vec<Step>) -> Vec<Step> {
-    let is_looked_up = |step: &Step| step.links.iter().any(|key| step.changes(key));
-    steps.sort_by_key(is_looked_up);
-    steps
+fn order_pins_first(mut parts: Vec<TxnPart>) -> Vec<TxnPart> {
+    let is_looked_up = |part: &TxnPart| part.links.iter().any(|key| part.changes(key));
+    parts.sort_by_key(is_looked_up);
+    parts
 }
 
 impl Request<'_> {

@@ -18,7 +18,7 @@ use smr_model::{DEFAULT_PREFIX, Definition, Kind, ObjectKey, Spec, spec::Contain
 use smr_state::Revision;
 use smr_wire::Warning;
 
-use crate::{Error, Planner, Step};
+use crate::{Error, Planner, TxnPart};
 
 /// A requested definition and the stored one that it replaces.
 #[derive(Clone, Copy)]
@@ -62,19 +62,19 @@ impl Admission {
         Ok(())
     }
 
-    /// Guards the claiming steps and moves them to the end, so that a request that spans several
+    /// Guards the claiming parts and moves them to the end, so that a request that spans several
     /// transactions releases a route before claiming it again.
-    pub(crate) fn guard_and_order(&self, steps: &mut [Step]) {
-        self.guard(steps);
-        steps.sort_by_key(|step| step.route_claim.is_some());
+    pub(crate) fn guard_and_order(&self, parts: &mut [TxnPart]) {
+        self.guard(parts);
+        parts.sort_by_key(|part| part.route_claim.is_some());
     }
 
-    /// Makes each step that claims a route or port fail if another claim was stored since the
+    /// Makes each part that claims a route or port fail if another claim was stored since the
     /// check.
-    pub(crate) fn guard(&self, steps: &mut [Step]) {
-        for step in steps {
-            if step.events.iter().any(|event| self.claimants.contains(&event.object)) {
-                step.route_claim = Some(self.seen);
+    pub(crate) fn guard(&self, parts: &mut [TxnPart]) {
+        for part in parts {
+            if part.events.iter().any(|event| self.claimants.contains(&event.object)) {
+                part.route_claim = Some(self.seen);
             }
         }
     }

@@ -8,7 +8,7 @@ use smr_reconcile::{DeployFacts, Hold, Writer, deploy_notes, hold_name, is_in_st
 use smr_scheduler::{Cluster, Workload};
 use smr_wire::Warning;
 
-use crate::{ApplyRequest, Error, Planner, Step};
+use crate::{ApplyRequest, Error, Planner, TxnPart};
 
 impl Planner<'_> {
     /// Checks the volumes of an apply before it is stored, and returns its warnings.
@@ -226,7 +226,7 @@ impl Planner<'_> {
         definitions: &[&Definition],
         leaving: &BTreeSet<ObjectKey>,
         displaced: &BTreeSet<&ObjectKey>,
-    ) -> Result<(Vec<Step>, Vec<Warning>), Error> {
+    ) -> Result<(Vec<TxnPart>, Vec<Warning>), Error> {
         if !definitions.iter().any(|it| Writer::new(it, &BTreeMap::new()).is_some()) {
             return Ok(Default::default());
         }
@@ -244,7 +244,7 @@ impl Planner<'_> {
             .map(|it| omitted.remove(&it.key()).filter(|_| !displaced.contains(&it.key())))
             .collect();
 
-        let (mut warnings, mut steps) = (Vec::new(), Vec::new());
+        let (mut warnings, mut parts) = (Vec::new(), Vec::new());
         for (definition, before) in definitions.iter().zip(before) {
             let Some(writer) = Writer::new(definition, &volumes) else { continue };
             let Some(path) = service_of(&definition.key()).map(|it| HOLDS.key(it)) else {
@@ -295,9 +295,9 @@ impl Planner<'_> {
 
             if hold != known {
                 let op = if hold.is_empty() { path.delete() } else { path.put(&hold) };
-                steps.push(Step::unconditional(op));
+                parts.push(TxnPart::unconditional(op));
             }
         }
-        Ok((steps, warnings))
+        Ok((parts, warnings))
     }
 }

@@ -8,7 +8,7 @@ use smr_model::{Kind, ObjectKey};
 use smr_state::{KeyValue, Op};
 
 use crate::{
-    DecryptedObject, Error, Planner, Step, is_looked_up,
+    DecryptedObject, Error, Planner, TxnPart, is_looked_up,
     lookups::{RecordInputs, impact::LookupChange},
     stored::inputs::Versions,
 };
@@ -35,8 +35,8 @@ impl Referenced {
 
 /// The writes that a deletion needs besides its own.
 pub(crate) struct Retained {
-    /// Steps that pin the deleted versions in their users. They must be committed first.
-    pub(crate) pins: Vec<Step>,
+    /// Parts that pin the deleted versions in their users. They must be committed first.
+    pub(crate) pins: Vec<TxnPart>,
     /// Changes to the history, by object.
     pub(crate) history: BTreeMap<ObjectKey, Vec<Op>>,
 }
@@ -118,7 +118,7 @@ impl Planner<'_> {
             let stored = self.decode(&kv)?;
             impact.keep_generation();
             if let Some(inputs) = stored.inputs.updated_in_place(Some(&impact), None) {
-                retained.pins.push(self.write_step(
+                retained.pins.push(self.write_part(
                     &DecryptedObject { inputs, ..stored },
                     Some(&kv),
                     None,

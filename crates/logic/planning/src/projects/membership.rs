@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::{DIRECTORIES, OBJECTS, PROJECT_NAMES, PROJECTS, RELEASES};
-use smr_model::{Definition, Kind, ObjectKey, Release};
+use smr_model::{Definition, Kind, ObjectKey, ProjectRelease};
 use smr_state::Compare;
 
-use crate::{ApplyRequest, Error, Planner, ProjectData, Step};
+use crate::{ApplyRequest, Error, Planner, ProjectData, TxnPart};
 
 /// The rows of the projects in an apply, as they were before it.
 #[derive(Default)]
@@ -23,20 +23,20 @@ pub(crate) struct StoredProjects {
 }
 
 pub(crate) struct StoredProject {
-    pub(crate) release: Option<Release>,
+    pub(crate) release: Option<ProjectRelease>,
 }
 
 /// The writes of a project's name, objects and directories.
 pub(crate) struct Membership {
-    pub(crate) step: Step,
+    pub(crate) part: TxnPart,
     /// Whether any of them differs from what is stored.
     pub(crate) is_change: bool,
 }
 
 impl StoredProjects {
-    /// Makes a step fail if one of the rows has changed.
-    pub(crate) fn guard(&self, step: &mut Step) {
-        step.compares.extend(self.unchanged.iter().cloned());
+    /// Makes a part fail if one of the rows has changed.
+    pub(crate) fn guard(&self, part: &mut TxnPart) {
+        part.compares.extend(self.unchanged.iter().cloned());
     }
 
     /// Returns the orphans that have made way for a successor.
@@ -116,14 +116,14 @@ impl Planner<'_> {
         all: &[&Definition],
         data: &ProjectData,
     ) -> Result<Membership, Error> {
-        let mut step = Step::default();
+        let mut part = TxnPart::default();
         let mut is_change = false;
 
         for (group, name) in self.claim_groups(&request.compose.projects, all)? {
             let path = PROJECT_NAMES.key(&group);
             is_change |= self.row(&path)?.as_ref() != Some(&name);
-            step.add([path.put(&name)]);
-            step.claimed_groups.push(group);
+            part.add([path.put(&name)]);
+            part.claimed_groups.push(group);
         }
 
         // Orphans stay on the list until they are deleted.
@@ -132,7 +132,7 @@ impl Planner<'_> {
             let after: BTreeSet<ObjectKey> =
                 defined.chain(self.listed_objects(projects)?).collect();
             is_change |= after != *before;
-            step.add([PROJECTS.key(group).put(&after)]);
+            part.add([PROJECTS.key(group).put(&after)]);
         }
 
         for (group, mounted) in &data.directories {
@@ -146,10 +146,10 @@ impl Planner<'_> {
 
             if after != before {
                 is_change = true;
-                step.compares.push(path.unchanged(seen));
-                step.add([path.put(&after)]);
+                part.compares.push(path.unchanged(seen));
+                part.add([path.put(&after)]);
             }
         }
-        Ok(Membership { step, is_change })
+        Ok(Membership { part, is_change })
     }
 }

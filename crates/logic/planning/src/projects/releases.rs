@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::{OBJECTS, PAST_RELEASES, RELEASES, service_of};
-use smr_model::{Definition, Kind, ObjectKey, Orphan, Release, ReleaseState};
+use smr_model::{Definition, Kind, ObjectKey, Orphan, ProjectRelease, ReleaseState};
 use smr_placement::project::{Author, Member, ProjectChange, StoredOrphan, plan_release};
 use smr_wire::{ApplyAction, ApplyResult};
 
 use crate::{
-    Attempt, DecryptedObject, Error, Planner, Resolved, Step, images,
+    Attempt, DecryptedObject, Error, Planner, Resolved, TxnPart, images,
     projects::membership::StoredProjects,
 };
 
@@ -18,9 +18,9 @@ const KEPT_RELEASES: u64 = 10;
 /// The releases of an apply.
 #[derive(Default)]
 pub(crate) struct PlannedReleases {
-    pub(crate) steps: Vec<Step>,
+    pub(crate) parts: Vec<TxnPart>,
     /// The release of each project after the apply, by group.
-    pub(crate) current: BTreeMap<String, Release>,
+    pub(crate) current: BTreeMap<String, ProjectRelease>,
     /// The orphans that wait for no release.
     pub(crate) remove_now: Vec<ObjectKey>,
     pub(crate) warnings: Vec<String>,
@@ -85,8 +85,8 @@ impl Planner<'_> {
             planned.remove_now.extend(plan.remove_now);
             planned.warnings.extend(plan.warnings);
             planned
-                .steps
-                .extend(plan.release.iter().map(|it| release_step(group, it, previous.as_ref())));
+                .parts
+                .extend(plan.release.iter().map(|it| release_part(group, it, previous.as_ref())));
             planned.current.extend(plan.release.or(previous).map(|it| (group.clone(), it)));
         }
         Ok(planned)
@@ -123,8 +123,8 @@ impl Planner<'_> {
     fn without_removed_services(
         &self,
         group: &str,
-        release: Option<Release>,
-    ) -> Result<Option<Release>, Error> {
+        release: Option<ProjectRelease>,
+    ) -> Result<Option<ProjectRelease>, Error> {
         let Some(mut release) = release else { return Ok(None) };
 
         for name in release.gates.keys().cloned().collect::<Vec<_>>() {
@@ -203,8 +203,8 @@ fn member<'a>(
 }
 
 /// Stores a release, and moves the previous one to the history.
-fn release_step(group: &str, release: &Release, previous: Option<&Release>) -> Step {
-    let mut step = Step::unconditional(RELEASES.key(group).put(release));
+fn release_part(group: &str, release: &ProjectRelease, previous: Option<&ProjectRelease>) -> TxnPart {
+    let mut part = TxnPart::unconditional(RELEASES.key(group).put(release));
 
     if let Some(previous) = previous {
         let mut past = previous.clone();
@@ -215,11 +215,11 @@ fn release_step(group: &str, release: &Release, previous: Option<&Release>) -> S
             }
             _ => {}
         }
-        step.add([PAST_RELEASES.key((group, past.number)).put(&past)]);
+        part.add([PAST_RELEASES.key((group, past.number)).put(&past)]);
     }
     if release.number > KEPT_RELEASES + 1 {
         let expired = release.number - KEPT_RELEASES - 1;
-        step.add([PAST_RELEASES.key((group, expired)).delete()]);
+        part.add([PAST_RELEASES.key((group, expired)).delete()]);
     }
-    step
+    part
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use smr_keyspace::{OBJECTS, PAST_RELEASES, RELEASES};
-use smr_model::{DEFAULT_PREFIX, Kind, ObjectKey, Release, annotations::SWARM_ID};
+use smr_model::{DEFAULT_PREFIX, Kind, ObjectKey, ProjectRelease, annotations::SWARM_ID};
 use smr_state::Revision;
 
 use crate::{Error, Planner};
@@ -24,16 +24,16 @@ struct LastChange {
 }
 
 /// The recorded releases of a project, newest first.
-pub(super) struct Records(Vec<Release>);
+pub(super) struct Records(Vec<ProjectRelease>);
 
 impl Records {
-    fn with_previous(&self) -> impl Iterator<Item = (&Release, Option<&Release>)> {
+    fn with_previous(&self) -> impl Iterator<Item = (&ProjectRelease, Option<&ProjectRelease>)> {
         self.0.iter().enumerate().map(|(at, release)| (release, self.0.get(at + 1)))
     }
 
     /// Returns the number of the release that has stored this generation of a service.
     pub(super) fn release_of(&self, name: &str, generation: u64) -> Option<u64> {
-        let lists = |release: &Release| release.services.get(name) == Some(&generation);
+        let lists = |release: &ProjectRelease| release.services.get(name) == Some(&generation);
         let (release, _) = self.with_previous().find(|(release, previous)| {
             release.changed.contains(name) && lists(release) && !previous.is_some_and(lists)
         })?;
@@ -169,17 +169,17 @@ mod tests {
     use super::*;
 
     /// Returns a release that gives the services `a` and `b` these generations.
-    fn release(number: u64, generations: [u64; 2], changed: &[&str]) -> Release {
-        Release {
+    fn release(number: u64, generations: [u64; 2], changed: &[&str]) -> ProjectRelease {
+        ProjectRelease {
             number,
             services: ["a", "b"].map(str::to_owned).into_iter().zip(generations).collect(),
             changed: changed.iter().map(|name| (*name).to_owned()).collect(),
-            ..Release::default()
+            ..ProjectRelease::default()
         }
     }
 
     /// Returns the services of the last apply. Each has changed in a transaction of its own.
-    fn last_apply(newest_first: &[&Release], generations: [u64; 2]) -> Option<String> {
+    fn last_apply(newest_first: &[&ProjectRelease], generations: [u64; 2]) -> Option<String> {
         let change = |((name, generation), revision)| LastChange {
             key: ObjectKey::new(Kind::Containers, "shop", name),
             generation,

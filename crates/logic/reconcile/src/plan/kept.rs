@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use smr_model::{
-    EngineState, Reason, ReasonCode, ReplicaState, RunIntent, RunState, RunStatus,
+    EngineState, Reason, ReasonCode, ReplicaState, StartIntent, StartState, StartStatus,
     spec::RestartPolicy,
 };
 
@@ -24,7 +24,7 @@ use crate::{observed_container::ObservedContainer, role::Role};
 #[derive(Debug, Clone, Default)]
 pub struct KeptReplica {
     /// The requested starts and stops.
-    pub state: RunState,
+    pub state: StartState,
     /// Whether the first start requires an explicit request.
     pub is_manual: bool,
     /// The generation of the last restart of all replicas.
@@ -38,9 +38,9 @@ impl Replica {
         self.wanted.as_ref()?.kept.as_ref()
     }
 
-    pub(super) fn run_mut(&mut self) -> &mut RunStatus {
+    pub(super) fn run_mut(&mut self) -> &mut StartStatus {
         let restart = self.kept().map_or(0, |kept| kept.restart);
-        self.status.run.get_or_insert_with(|| RunStatus { restart, ..RunStatus::default() })
+        self.status.run.get_or_insert_with(|| StartStatus { restart, ..StartStatus::default() })
     }
 
     /// Returns whether a requested start or restart has not been carried out yet.
@@ -52,7 +52,7 @@ impl Replica {
 
     /// Returns whether a user wants the replica stopped.
     pub(super) fn must_stop(&self) -> bool {
-        self.is_stopped || self.kept().is_some_and(|kept| kept.state.intent == RunIntent::Stop)
+        self.is_stopped || self.kept().is_some_and(|kept| kept.state.intent == StartIntent::Stop)
     }
 
     fn acknowledge_start(&mut self, kept: &KeptReplica) {
@@ -70,7 +70,7 @@ impl Planner<'_> {
     /// Records whether the current run is the last. Applies even while an action is in progress.
     pub(super) fn note_last_run(&mut self) {
         if let Some(intent) = self.replica.kept().map(|kept| kept.state.intent) {
-            self.replica.run_mut().is_last = intent != RunIntent::Run;
+            self.replica.run_mut().is_last = intent != StartIntent::Run;
         }
     }
 

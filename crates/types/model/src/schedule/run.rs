@@ -81,7 +81,7 @@ pub struct JobState {
 
 impl JobState {
     /// Asks the leader for a run, and returns its number.
-    pub fn request_run(&mut self) -> u64 {
+    pub fn request_start(&mut self) -> u64 {
         self.last_number += 1;
         self.requested.push(self.last_number);
         self.last_number

@@ -15,6 +15,6 @@ mod options;
 mod ports;
 mod properties;
 mod routes;
-mod run_state;
+mod start_state;
 mod samples;
 mod schedule;

@@ -149,7 +149,7 @@ fn no_replica_gets_a_client_that_its_release_does_not_allow() {
 fn an_earlier_release_loses_its_route_to_another_object_and_with_its_own_removal() {
     let mut cluster = Cluster::default();
     let hosts = |cluster: &Cluster| -> Vec<(String, bool)> {
-        cluster.exposures.routes().into_iter().map(|it| (it.object.1, it.is_defined)).collect()
+        cluster.exposures.routes().into_iter().map(|it| (it.object.name, it.is_defined)).collect()
     };
     cluster.run(1, &json!({"routes": [open("")]}));
     assert!(cluster.served().is_empty() && hosts(&cluster).is_empty());

@@ -1,12 +1,12 @@
 //! Replicas that keep their container.
 
 use proptest::prelude::*;
-use smr_model::{Bytes, ReasonCode, RunRequest, RunStatus, StopOptions};
+use smr_model::{Bytes, ReasonCode, StartRequest, StartStatus, StopOptions};
 
 use super::*;
 
-const RESTART: RunRequest = RunRequest::Restart(StopOptions { signal: None, timeout: None });
-const STOP: RunRequest = RunRequest::Stop(StopOptions { signal: None, timeout: None });
+const RESTART: StartRequest = StartRequest::Restart(StopOptions { signal: None, timeout: None });
+const STOP: StartRequest = StartRequest::Stop(StopOptions { signal: None, timeout: None });
 
 /// Returns a replica whose container is created and waits for its first start.
 fn created(restart: RestartPolicy) -> Story {
@@ -18,7 +18,7 @@ fn created(restart: RestartPolicy) -> Story {
 
 fn started(restart: RestartPolicy) -> Story {
     let mut story = created(restart);
-    story.request(&RunRequest::Start);
+    story.request(&StartRequest::Start);
     story.run();
     story
 }
@@ -43,13 +43,13 @@ impl Story {
         self.replica.wanted.as_mut().unwrap().kept.as_mut().unwrap()
     }
 
-    fn request(&mut self, request: &RunRequest) {
+    fn request(&mut self, request: &StartRequest) {
         let run = self.replica.status.run.clone();
         let kept = self.kept_mut();
         kept.state = kept.state.after(request, kept.is_manual, run.as_ref());
     }
 
-    fn runs_status(&self) -> &RunStatus {
+    fn runs_status(&self) -> &StartStatus {
         self.replica.status.run.as_ref().unwrap()
     }
 
@@ -78,8 +78,8 @@ fn one_container_serves_all_starts() {
     story.check(ReplicaState::Stopped);
     assert_eq!(story.replica.status.engine_state, Some(EngineState::Created));
     for (request, expected) in [
-        (RunRequest::Start, &[ActionKind::Resume][..]),
-        (RunRequest::Start, &[]),
+        (StartRequest::Start, &[ActionKind::Resume][..]),
+        (StartRequest::Start, &[]),
         (RESTART, &[ActionKind::Stop, ActionKind::Resume]),
         (STOP, &[ActionKind::Stop]),
         (RESTART, &[ActionKind::Resume]),
@@ -109,7 +109,7 @@ fn without_manual_start_the_first_start_needs_no_request_and_is_retried() {
 #[test]
 fn a_command_that_ran_while_smr_was_down_is_not_run_again() {
     let mut story = created(RestartPolicy::Never);
-    story.request(&RunRequest::Start);
+    story.request(&StartRequest::Start);
     story.crash(true, false);
     story.die(3);
     story.replica.memory.excuse_next_exit();
@@ -122,7 +122,7 @@ fn a_command_that_ran_while_smr_was_down_is_not_run_again() {
 #[test]
 fn an_exit_that_overtakes_the_outcome_of_its_start_is_not_lost() {
     let mut story = created(RestartPolicy::Never);
-    story.request(&RunRequest::Start);
+    story.request(&StartRequest::Start);
     let start = story.plan().action.unwrap();
     let outcome = story.good_outcome(&start);
     story.advance(Duration::from_millis(1));
@@ -135,13 +135,13 @@ fn an_exit_that_overtakes_the_outcome_of_its_start_is_not_lost() {
 #[test]
 fn a_refused_start_is_reported_and_not_retried() {
     let mut story = created(RestartPolicy::Always);
-    story.request(&RunRequest::Start);
+    story.request(&StartRequest::Start);
     let start = story.plan().action.unwrap();
     story.record_outcome(&start, refusal(ActionErrorKind::Refused));
     assert_eq!(story.actions(), []);
     story.check(ReplicaState::Failed);
     assert_eq!(story.runs_status().start_error, "no such file");
-    story.request(&RunRequest::Start);
+    story.request(&StartRequest::Start);
     assert_eq!(story.actions(), [ActionKind::Resume]);
     assert_eq!(story.runs_status().start_error, "");
 }
@@ -152,7 +152,7 @@ fn without_manual_start_a_refused_start_request_is_retried() {
     story.kept_mut().is_manual = false;
     story.request(&STOP);
     story.actions();
-    story.request(&RunRequest::Start);
+    story.request(&StartRequest::Start);
     let start = story.plan().action.unwrap();
     story.record_outcome(&start, refusal(ActionErrorKind::Refused));
     assert_eq!(story.actions(), [ActionKind::Resume]);
@@ -177,7 +177,7 @@ fn restart_attempts_are_counted_from_the_last_request() {
             story.check(ReplicaState::Failed);
             token.clone_into(&mut story.replica.wanted.as_mut().unwrap().restart_token);
             if story.replica.kept().is_some() {
-                story.request(&RunRequest::Start);
+                story.request(&StartRequest::Start);
             }
         }
     }
@@ -186,7 +186,7 @@ fn restart_attempts_are_counted_from_the_last_request() {
 #[test]
 fn a_killed_container_is_not_restarted() {
     let mut story = started(RestartPolicy::Always);
-    story.request(&RunRequest::NoRestart);
+    story.request(&StartRequest::NoRestart);
     assert_eq!(story.actions(), []);
     assert!(story.runs_status().is_last);
     story.die(137);
@@ -200,7 +200,7 @@ fn a_command_whose_container_vanished_is_not_run_again() {
     story.replica.main = None;
     assert_eq!(story.actions(), []);
     assert_eq!(story.runs_status().exit_code, 137);
-    story.request(&RunRequest::Start);
+    story.request(&StartRequest::Start);
     assert_eq!(story.actions(), [ActionKind::Create(Role::Main), ActionKind::Resume]);
 }
 
@@ -238,7 +238,7 @@ fn a_stopped_container_survives_while_its_definition_is_unknown() {
 
 #[derive(Debug, Clone)]
 enum Shock {
-    Request(RunRequest),
+    Request(StartRequest),
     Exit(i64),
     Vanish,
     Rename(u8),
@@ -250,7 +250,7 @@ enum Shock {
 }
 
 fn shocks() -> impl Strategy<Value = Vec<Shock>> {
-    let requests = vec![RunRequest::Start, RESTART, STOP, RunRequest::NoRestart];
+    let requests = vec![StartRequest::Start, RESTART, STOP, StartRequest::NoRestart];
     let shock = prop_oneof![
         4 => proptest::sample::select(requests).prop_map(Shock::Request),
         3 => (0..2i64).prop_map(Shock::Exit),
@@ -317,8 +317,8 @@ proptest! {
         prop_assert_eq!(run.is_active(), is_running);
         prop_assert_eq!(story.replica.status.state.is_inactive(), !is_running);
         match state.intent {
-            smr_model::RunIntent::Stop => prop_assert!(!is_running),
-            smr_model::RunIntent::Run if restarts && state.starts > 0 => {
+            smr_model::StartIntent::Stop => prop_assert!(!is_running),
+            smr_model::StartIntent::Run if restarts && state.starts > 0 => {
                 prop_assert!(is_running || !run.start_error.is_empty());
             }
             _ => {}

@@ -69,7 +69,7 @@ impl Controller {
     }
 
     /// Returns whether an orphan is kept away by a generation that has yet to succeed.
-    pub(crate) fn is_taking_over(&self, service: &ServiceKey) -> bool {
+    pub(crate) fn is_succeeding(&self, service: &ServiceKey) -> bool {
         let Some(object) = self.objects.get(service) else { return false };
         if object.current().is_none_or(|it| it.cause == GenerationCause::Rollback) {
             return false;
@@ -84,17 +84,17 @@ impl Controller {
 
             // While a later generation is held back, an earlier attempt may keep the place.
             let claim = self.claim(service, &orphan.key);
-            claim.is_held || (claim.is_wanted && self.hold_of(service).is_none())
+            claim.is_held || (claim.is_wanted && self.gate_state_of(service).is_none())
         })
     }
 
-    /// Returns the verdict on a takeover that a rollback could undo. A new service is withdrawn instead.
-    pub(crate) fn undoable_takeover(&self, service: &ServiceKey) -> Option<ReleaseStatus> {
+    /// Returns the verdict on a succession that a rollback could undo. A new service is withdrawn instead.
+    pub(crate) fn undoable_succession(&self, service: &ServiceKey) -> Option<ReleaseStatus> {
         let ServiceKey { group, name } = service;
         let (release, _) = self.releases.get(group)?;
         let verdict = &self.objects.get(service)?.verdict;
 
-        if is_newcomer(release, name, verdict.last_ready > 0) || !self.is_taking_over(service) {
+        if is_newcomer(release, name, verdict.last_ready > 0) || !self.is_succeeding(service) {
             return None;
         }
         if verdict.status.state == ReleaseState::Failed {
@@ -106,7 +106,7 @@ impl Controller {
     }
 
     /// Marks the services of a project whose rollouts depend on each other, because they share an orphan's place.
-    pub(crate) fn mark_shared_takeovers(&mut self, group: &str) {
+    pub(crate) fn mark_shared_successions(&mut self, group: &str) {
         let orphans = self.releases.get(group).into_iter().flat_map(|(it, _)| &it.orphans);
         let shared = orphans.filter(|orphan| orphan.is_displaced && orphan.successors.len() > 1);
         let names: Vec<String> = shared.flat_map(|orphan| orphan.successors.clone()).collect();
@@ -117,7 +117,7 @@ impl Controller {
     }
 
     /// Returns the verdict on a successor that is not ready, and its deadline if that is still to come.
-    pub(crate) fn judge_takeover(
+    pub(crate) fn judge_succession(
         &self,
         name: &ServiceKey,
         object: &Object,

@@ -15,7 +15,7 @@ use crate::{Definition, ReplicaStatus, Spec, spec::ContainersSpec};
 /// What should happen to the current run of a kept container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum RunIntent {
+pub enum StartIntent {
     /// It runs, and the restart policy applies.
     #[default]
     Run,
@@ -41,18 +41,18 @@ pub struct StopOptions {
 /// apply neither starts nor stops it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RunState {
+pub struct StartState {
     /// Number of starts and restarts requested so far.
     pub starts: u64,
     /// What should happen after the last of them.
-    pub intent: RunIntent,
+    pub intent: StartIntent,
     /// How to stop the container for the last request.
     pub stop: StopOptions,
 }
 
 /// A user's request about a kept container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RunRequest {
+pub enum StartRequest {
     /// Start it unless it is running.
     Start,
     /// Stop it if it is running, then start it.
@@ -66,7 +66,8 @@ pub enum RunRequest {
 /// The runs of a kept container, as its node reports them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub struct RunStatus {
+#[schemars(rename = "RunStatus")]
+pub struct StartStatus {
     /// Number of the last start request that was handled; absent if none was on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub starts: Option<u64>,
@@ -105,44 +106,44 @@ pub struct RunStatus {
     pub update_error: String,
 }
 
-impl RunStatus {
+impl StartStatus {
     /// Returns whether the container is running or about to be restarted.
     pub fn is_active(&self) -> bool {
         self.is_up || self.is_restart_due
     }
 }
 
-impl RunState {
+impl StartState {
     /// Returns whether a start has not been handled yet. Without `manualStart`, the first start
     /// needs no request.
-    pub fn has_pending_start(&self, is_manual: bool, status: Option<&RunStatus>) -> bool {
+    pub fn has_pending_start(&self, is_manual: bool, status: Option<&StartStatus>) -> bool {
         (self.starts > 0 || !is_manual) && status.and_then(|it| it.starts) != Some(self.starts)
     }
 
     /// Returns the state after a request.
     #[must_use]
-    pub fn after(&self, request: &RunRequest, is_manual: bool, status: Option<&RunStatus>) -> Self {
-        let start = |stop| Self { starts: self.starts + 1, intent: RunIntent::Run, stop };
+    pub fn after(&self, request: &StartRequest, is_manual: bool, status: Option<&StartStatus>) -> Self {
+        let start = |stop| Self { starts: self.starts + 1, intent: StartIntent::Run, stop };
         let is_started =
-            self.has_pending_start(is_manual, status) || status.is_some_and(RunStatus::is_active);
+            self.has_pending_start(is_manual, status) || status.is_some_and(StartStatus::is_active);
         match request {
-            RunRequest::Start if is_started && self.intent != RunIntent::Stop => self.clone(),
-            RunRequest::Start => start(self.stop.clone()),
-            RunRequest::Restart(stop) => start(stop.clone()),
-            RunRequest::Stop(stop) => {
-                Self { starts: self.starts, intent: RunIntent::Stop, stop: stop.clone() }
+            StartRequest::Start if is_started && self.intent != StartIntent::Stop => self.clone(),
+            StartRequest::Start => start(self.stop.clone()),
+            StartRequest::Restart(stop) => start(stop.clone()),
+            StartRequest::Stop(stop) => {
+                Self { starts: self.starts, intent: StartIntent::Stop, stop: stop.clone() }
             }
-            RunRequest::NoRestart if self.intent == RunIntent::Stop => self.clone(),
-            RunRequest::NoRestart => Self { intent: RunIntent::NoRestart, ..self.clone() },
+            StartRequest::NoRestart if self.intent == StartIntent::Stop => self.clone(),
+            StartRequest::NoRestart => Self { intent: StartIntent::NoRestart, ..self.clone() },
         }
     }
 
     /// Returns whether a replica has exited for good, in the sense of `removeWhenDone`. A failed
-    /// start counts, and so does [`RunIntent::Stop`]; a container that was never started does not.
+    /// start counts, and so does [`StartIntent::Stop`]; a container that was never started does not.
     pub fn is_done(&self, is_manual: bool, status: &ReplicaStatus) -> bool {
         let has_ended = status.state.is_inactive() && status.state != crate::ReplicaState::Stopped;
         let Some(run) = &status.run else { return has_ended };
-        (has_ended || (self.intent != RunIntent::Run && run.exits > 0))
+        (has_ended || (self.intent != StartIntent::Run && run.exits > 0))
             && !run.is_active()
             && !run.is_left_behind
             && !self.has_pending_start(is_manual, Some(run))

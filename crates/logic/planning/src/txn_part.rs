@@ -1,4 +1,4 @@
-//! The atomic steps of a plan, and the limits of a transaction.
+//! The atomic parts of a plan, and the limits of a transaction.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,11 @@ use smr_state::{Compare, MAX_TXN_BYTES, Op, Revision};
 pub const OPS_PER_TXN: usize = 1000;
 
 /// Maximum bytes per transaction, leaving space for its events.
-pub const MAX_STEP_BYTES: usize = MAX_TXN_BYTES - 256 * 1024;
+pub const MAX_PART_BYTES: usize = MAX_TXN_BYTES - 256 * 1024;
 
 /// A group of writes that must be committed atomically.
 #[derive(Default)]
-pub struct Step {
+pub struct TxnPart {
     /// Indexes of its definitions in the request.
     pub indexes: Vec<usize>,
     /// Compares that guard the writes.
@@ -25,17 +25,17 @@ pub struct Step {
     pub bytes: usize,
     /// The events that are stored with them.
     pub events: Vec<Event>,
-    /// Looked-up objects that the step changes or uses. Steps that share one are merged.
+    /// Looked-up objects that the part changes or uses. Parts that share one are merged.
     pub(crate) links: BTreeSet<ObjectKey>,
-    /// If the step claims a route: the revision of [`smr_keyspace::ROUTE_CLAIM`] that it was checked at.
+    /// If the part claims a route: the revision of [`smr_keyspace::ROUTE_CLAIM`] that it was checked at.
     pub route_claim: Option<Revision>,
     /// The groups whose row in [`smr_keyspace::PROJECT_NAMES`] it writes. Later transactions of the
     /// request fail once another apply has written such a row.
     pub claimed_groups: Vec<String>,
 }
 
-impl Step {
-    /// Creates a step for the object at `path`, last modified at revision `seen`; 0 if it did not
+impl TxnPart {
+    /// Creates a part for the object at `path`, last modified at revision `seen`; 0 if it did not
     /// exist.
     pub(crate) fn new(
         path: &RowKey<Raw>,
@@ -52,11 +52,11 @@ impl Step {
         }
     }
 
-    /// Creates a step with one operation and no compares.
+    /// Creates a part with one operation and no compares.
     pub fn unconditional(op: Op) -> Self {
-        let mut step = Self::default();
-        step.add([op]);
-        step
+        let mut part = Self::default();
+        part.add([op]);
+        part
     }
 
     /// Adds writes.
@@ -72,7 +72,7 @@ impl Step {
         self.events.first().map(|event| event.object.clone())
     }
 
-    /// Returns whether the step changes this object.
+    /// Returns whether the part changes this object.
     pub(crate) fn changes(&self, key: &ObjectKey) -> bool {
         self.events.iter().any(|event| event.object == *key)
     }
@@ -89,26 +89,26 @@ impl Step {
     }
 
     fn fits(&self) -> bool {
-        self.ops.len().max(self.compares.len()) <= OPS_PER_TXN && self.bytes <= MAX_STEP_BYTES
+        self.ops.len().max(self.compares.len()) <= OPS_PER_TXN && self.bytes <= MAX_PART_BYTES
     }
 }
 
-/// Merges linked steps. Returns `None` if a merged step would exceed the transaction limits.
-pub(crate) fn merge_linked(steps: Vec<Step>) -> Option<Vec<Step>> {
-    let mut joined: Vec<Step> = Vec::with_capacity(steps.len());
-    for step in steps {
-        if step.links.is_empty() {
-            joined.push(step);
+/// Merges linked parts. Returns `None` if a merged part would exceed the transaction limits.
+pub(crate) fn merge_linked(parts: Vec<TxnPart>) -> Option<Vec<TxnPart>> {
+    let mut joined: Vec<TxnPart> = Vec::with_capacity(parts.len());
+    for part in parts {
+        if part.links.is_empty() {
+            joined.push(part);
             continue;
         }
-        let linked = |it: &Step| !it.links.is_disjoint(&step.links);
-        let (linked, others): (Vec<Step>, Vec<Step>) = joined.into_iter().partition(linked);
+        let linked = |it: &TxnPart| !it.links.is_disjoint(&part.links);
+        let (linked, others): (Vec<TxnPart>, Vec<TxnPart>) = joined.into_iter().partition(linked);
         joined = others;
-        let step = linked.into_iter().fold(step, Step::merge);
-        if !step.fits() {
+        let part = linked.into_iter().fold(part, TxnPart::merge);
+        if !part.fits() {
             return None;
         }
-        joined.push(step);
+        joined.push(part);
     }
     Some(joined)
 }
@@ -126,7 +126,7 @@ mod tests {
 
     use super::*;
 
-    fn step(index: usize, links: &[&str], ops: usize) -> Step {
+    fn part(index: usize, links: &[&str], ops: usize) -> TxnPart {
         let key = ObjectKey::new(Kind::Secret, "g", "n");
         let path = smr_keyspace::OBJECTS.key(&key);
         let event = Event {
@@ -139,28 +139,28 @@ mod tests {
         };
         let ops = vec![path.delete(); ops];
         let links = links.iter().map(|name| ObjectKey::new(Kind::Secret, "g", *name)).collect();
-        Step { indexes: vec![index], links, ..Step::new(&path, 1, ops, Some(event)) }
+        TxnPart { indexes: vec![index], links, ..TxnPart::new(&path, 1, ops, Some(event)) }
     }
 
     #[test]
-    fn a_secret_and_its_consumers_are_merged_into_one_step() {
-        let steps = vec![
-            step(0, &["a"], 2),
-            step(1, &[], 1),
-            step(2, &["b"], 2),
-            step(3, &["a", "b"], 3),
-            step(4, &["c"], 1),
+    fn a_secret_and_its_consumers_are_merged_into_one_part() {
+        let parts = vec![
+            part(0, &["a"], 2),
+            part(1, &[], 1),
+            part(2, &["b"], 2),
+            part(3, &["a", "b"], 3),
+            part(4, &["c"], 1),
         ];
-        let joined = merge_linked(steps).unwrap();
-        let indexes: Vec<_> = joined.iter().map(|step| step.indexes.clone()).collect();
+        let joined = merge_linked(parts).unwrap();
+        let indexes: Vec<_> = joined.iter().map(|part| part.indexes.clone()).collect();
         assert_eq!(indexes, [vec![1], vec![3, 0, 2], vec![4]]);
         assert_eq!(joined[1].ops.len(), 7);
     }
 
     #[test]
-    fn a_step_larger_than_a_transaction_is_rejected() {
-        let many = (0..400).map(|index| step(index, &["a"], 3)).collect();
+    fn a_part_larger_than_a_transaction_is_rejected() {
+        let many = (0..400).map(|index| part(index, &["a"], 3)).collect();
         assert!(merge_linked(many).is_none());
-        assert!(merge_linked((0..400).map(|index| step(index, &[], 3)).collect()).is_some());
+        assert!(merge_linked((0..400).map(|index| part(index, &[], 3)).collect()).is_some());
     }
 }

@@ -3,7 +3,7 @@
 use smr_keyspace::{ASSIGNMENTS, LOCATIONS, OBJECTS, RUNS, STATUSES, STOPS};
 use smr_model::{
     Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, ReplicaVolumes,
-    RunIntent, RunRequest, RunState, Spec, StoppedReplicas, VolumeOrigin,
+    StartIntent, StartRequest, StartState, Spec, StoppedReplicas, VolumeOrigin,
     annotations::DOCKER_REQUEST, docker_names,
 };
 use smr_planning::{Actor, DecryptedObject};
@@ -14,7 +14,7 @@ use crate::{Error, ReplicasHandle, Transaction, now, replicas::stops::write_stop
 
 impl ReplicasHandle<'_> {
     /// Returns the run state of a replica and its revision, from the local copy.
-    pub fn run_state(self, replica: &ReplicaKey) -> Result<(RunState, Revision), Error> {
+    pub fn start_state(self, replica: &ReplicaKey) -> Result<(StartState, Revision), Error> {
         Ok(self.control.row_with_revision(&RUNS.key(replica))?.unwrap_or_default())
     }
 
@@ -28,17 +28,17 @@ impl ReplicasHandle<'_> {
     /// Stores a start, stop or restart request for a kept container and returns the resulting
     /// state. The caller must have passed a read barrier. A start also cancels a previous
     /// `smrctl stop`.
-    pub async fn request_run(
+    pub async fn request_start(
         self,
         replica: &ReplicaKey,
-        request: &RunRequest,
+        request: &StartRequest,
         actor: &Actor,
-    ) -> Result<RunState, Error> {
+    ) -> Result<StartState, Error> {
         let (key, path) = (replica.object(), RUNS.key(replica));
         let verb = match request {
-            RunRequest::Start => "start",
-            RunRequest::Restart(_) => "restart",
-            RunRequest::Stop(_) | RunRequest::NoRestart => "stop",
+            StartRequest::Start => "start",
+            StartRequest::Restart(_) => "restart",
+            StartRequest::Stop(_) | StartRequest::NoRestart => "stop",
         };
         self.control
             .update_optimistically(&key.to_string(), async |tx| {
@@ -49,7 +49,7 @@ impl ReplicasHandle<'_> {
                 let mut stops = tx.get(&stops_path)?.unwrap_or_default();
                 let ends_stop = verb != "stop" && stops.contains(replica.index);
                 if ends_stop {
-                    before.intent = RunIntent::Stop;
+                    before.intent = StartIntent::Stop;
                 }
                 let run = self.assigned_status(replica)?.and_then(|status| status.run);
                 let after = before.after(request, is_manual(&object), run.as_ref());
@@ -79,15 +79,15 @@ impl ReplicasHandle<'_> {
         stops: &StoppedReplicas,
     ) -> Result<(), Error> {
         for replica in replicas {
-            let (mut state, seen) = self.run_state(replica)?;
+            let (mut state, seen) = self.start_state(replica)?;
             let status = self.assigned_status(replica)?;
             match status.as_ref().map(|it| it.state) {
                 Some(ReplicaState::Completed | ReplicaState::Failed) => continue,
-                _ if stops.contains(replica.index) => state.intent = RunIntent::Stop,
+                _ if stops.contains(replica.index) => state.intent = StartIntent::Stop,
                 _ => {}
             }
             let run = status.and_then(|status| status.run);
-            let after = state.after(&RunRequest::Start, true, run.as_ref());
+            let after = state.after(&StartRequest::Start, true, run.as_ref());
             if after != state {
                 let path = RUNS.key(replica);
                 tx.require(path.unchanged(seen));
@@ -112,7 +112,7 @@ impl ReplicasHandle<'_> {
         }
         let mut idle = Vec::new();
         for view in views {
-            let (status, (state, seen)) = (&view.status, self.run_state(&view.status.key)?);
+            let (status, (state, seen)) = (&view.status, self.start_state(&view.status.key)?);
             let stored = self.control.raw_row(&STATUSES.key((&status.key, status.node_id)))?;
             // The status may belong to a deleted object with the same name.
             let is_current = view.assignment.as_ref().is_some_and(|it| it.uid == object.uid)
@@ -140,9 +140,9 @@ impl ReplicasHandle<'_> {
         self.control
             .update_optimistically(&key.to_string(), async |tx| {
                 let Some(object) = self.control.object(key).await? else { return Ok(true) };
-                let (state, seen) = self.run_state(&replica)?;
+                let (state, seen) = self.start_state(&replica)?;
                 let run = self.assigned_status(&replica)?.and_then(|status| status.run);
-                let is_starting = state.intent != RunIntent::Stop
+                let is_starting = state.intent != StartIntent::Stop
                     && state.has_pending_start(is_manual(&object), run.as_ref());
                 if !is_forced && (is_starting || run.is_some_and(|run| run.is_active())) {
                     return Ok(false);
@@ -168,8 +168,8 @@ impl ReplicasHandle<'_> {
         actor: &Actor,
     ) -> Result<bool, Error> {
         let key = object.key();
-        let mut step = self.control.planner().plan_delete(&key, object.revision, actor)?;
-        step.compares.extend(compares);
+        let mut part = self.control.planner().plan_delete(&key, object.revision, actor)?;
+        part.compares.extend(compares);
 
         let mut volume_objects = Vec::new();
         let request = object.definition.meta.annotations.get(DOCKER_REQUEST).map(String::as_str);
@@ -179,12 +179,12 @@ impl ReplicasHandle<'_> {
             let mut after = before.clone();
             volume_objects.extend(mark_for_deletion(&mut after, status, request, with_volumes));
             if after != before {
-                step.compares.push(path.unchanged(seen));
-                step.add([store_volumes(&path, &after)]);
+                part.compares.push(path.unchanged(seen));
+                part.add([store_volumes(&path, &after)]);
             }
         }
 
-        if self.control.commit(vec![step], None).await?.conflict.is_some() {
+        if self.control.commit(vec![part], None).await?.conflict.is_some() {
             return Ok(false);
         }
 
