@@ -194,6 +194,9 @@ fn a_waiting_apply_reports_what_stopped_its_rollout() {
             "revision": 8, "results": [{ "key": key, "action": "updated", "generation": 2 }],
         })),
         "GET /api/v1/rollouts/shop/web" => ok(&rollout("paused", false)),
+        "POST /api/v1/verdicts" => ok(&json!({ "revision": 9, "items": [{
+            "key": key, "rollout": "paused", "status": { "state": "failed", "message": "1 replica failed" },
+        }] })),
         "GET /api/v1/watch" => stream(&[]),
         _ => error(404, "not_found", &request.line),
     });

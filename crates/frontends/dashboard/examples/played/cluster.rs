@@ -15,7 +15,7 @@ use smr_model::{
     EngineState, Event, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, ReplicaState,
     ReplicaStatus,
 };
-use smr_wire::{
+use smr_wire::{LineKind, 
     ApiError, Code, EventQuery, LinesQuery, LogLine, LogQuery, NodeView, StreamItem, WatchEvent,
     WatchKind, WatchQuery, Watched,
 };
@@ -392,11 +392,6 @@ impl Cluster for Played {
             let data = format!("{:.9} {text}\n", ago(60 - second)).into();
             Ok(LogChunk { stderr, data })
         };
-        if query.since.is_some() {
-            return Ok(stream::iter([line(59, false, "still here")])
-                .chain(stream::pending())
-                .boxed());
-        }
         let lines = [
             line(1, false, &format!("{replica} listens on port 80")),
             line(2, false, &format!("\u{1b}[32mGET\u{1b}[0m /{HOSTILE} 200")),
@@ -406,8 +401,31 @@ impl Cluster for Played {
         Ok(if query.follow { past.chain(stream::pending()).boxed() } else { past.boxed() })
     }
 
-    async fn lines(&self, _: &LinesQuery) -> Result<Stream<LogLine>, ApiError> {
-        Err(ApiError::new(Code::NotFound, "the simulated nodes keep no history"))
+    async fn lines(&self, query: &LinesQuery) -> Result<Stream<LogLine>, ApiError> {
+        let texts = [
+            (LineKind::Stdout, "listening on port 80".to_owned()),
+            (LineKind::Stdout, format!("\u{1b}[32mGET\u{1b}[0m /{HOSTILE} 200")),
+            (LineKind::Stderr, "fatal: out of memory".to_owned()),
+        ];
+        let replicas = query.of.split(',').filter_map(|path| {
+            let (service, index) = path.rsplit_once('/')?;
+            let (group, name) = service.split_once('/')?;
+            Some(ReplicaKey::new(group, name, index.parse().ok()?))
+        });
+
+        let mut lines = Vec::new();
+        for (second, (kind, text)) in (0..).zip(texts) {
+            lines.extend(replicas.clone().map(|replica| {
+                Ok(LogLine {
+                    container: format!("{:012}", replica.index),
+                    replica,
+                    ..LogLine::notice(kind, ago(60 - second), format!("{text}\n"))
+                })
+            }));
+        }
+
+        let past = stream::iter(lines);
+        Ok(if query.follow { past.chain(stream::pending()).boxed() } else { past.boxed() })
     }
 
     async fn exec(

@@ -324,15 +324,12 @@ async fn told(cluster: Played) {
     assert_eq!(lines.len(), 6);
     assert!(lines.is_sorted_by_key(|line| line[0].as_str().unwrap().to_owned()));
 
-    // The simulated log never ends, like that of a container which outlives its successor.
+    // A log that never ends shows its lines at once.
     let wanted =
         json!({"logs": {"id": 8, "group": "shop", "replicas": ["shop-web-1"], "follow": true}});
     socket.send(Message::text(wanted.to_string())).await.unwrap();
-    for line in ["out of memory", "still here"] {
-        let found = socket.by_ref().any(async |it| it.unwrap().to_string().contains(line));
-        assert_eq!(tokio::time::timeout(Duration::from_secs(60), found).await, Ok(true), "{line}");
-        rig.cluster.change(0);
-    }
+    let found = socket.any(async |it| it.unwrap().to_string().contains("out of memory"));
+    assert_eq!(tokio::time::timeout(Duration::from_secs(60), found).await, Ok(true));
 }
 
 /// A fake node with one user, whose browser has read access.
