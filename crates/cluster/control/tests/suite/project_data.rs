@@ -64,6 +64,17 @@ async fn removing_a_file_keeps_its_volumes_unless_they_are_asked_for() {
 }
 
 #[tokio::test]
+async fn a_volume_is_not_deleted_while_another_project_mounts_it_as_external() {
+    let (it, key) = (control().await, ObjectKey::new(Kind::Volume, "one", "data"));
+    assert_eq!(apply(&it, "one", &volume("engineName: one_data")).await, None);
+    let mount = "volumes: [{type: volume, name: one_data, exactName: true, external: true, mountPoint: /data}]";
+    assert_eq!(apply(&it, "two", &service("app", mount)).await, None);
+
+    let refused = it.objects().delete(&key, None, &kim()).await.unwrap_err().to_string();
+    assert!(refused.contains("is used by `containers/two/app`"), "{refused}");
+}
+
+#[tokio::test]
 async fn a_second_project_may_not_declare_the_volume_of_the_first() {
     let (it, named) = (control().await, volume("engineName: rows"));
     assert_eq!(apply(&it, "shop", &named).await, None);

@@ -1,15 +1,18 @@
 //! Protects networks, volumes and the credentials of routes from deletion while containers use them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use smr_keyspace::OBJECTS;
 use smr_model::{
     Definition, Kind, ObjectKey, Spec, docker_names,
     spec::{ContainersSpec, VolumeType},
 };
-use smr_state::Compare;
+use smr_state::{Compare, KeyValue};
 
 use crate::{Error, Planner};
+
+/// The name in the engine of each `volume` object.
+type VolumeNames = BTreeMap<ObjectKey, String>;
 
 impl Planner<'_> {
     /// Rejects deleting objects that remaining containers need. Returns a compare that fails if any
@@ -27,7 +30,8 @@ impl Planner<'_> {
             return Ok(None);
         }
         let found = self.scan(OBJECTS.query())?;
-        let stored: BTreeSet<ObjectKey> = OBJECTS.keys(&found.kvs).into_iter().collect();
+        let volumes: VolumeNames = found.kvs.iter().filter_map(|kv| self.volume_name(kv)).collect();
+
         for kv in &found.kvs {
             let Some(key) = OBJECTS.key_of(kv) else { continue };
             if key.kind != Kind::Containers || deleting.contains(&key) {
@@ -44,7 +48,7 @@ impl Planner<'_> {
                 } else {
                     &live[..]
                 };
-                if needed.iter().any(|it| uses(&it.definition, wanted, |key| stored.contains(key)))
+                if needed.iter().any(|it| uses(&it.definition, wanted, &volumes))
                 {
                     users.push(key.clone());
                 }
@@ -59,6 +63,16 @@ impl Planner<'_> {
             return Err(Error::InUse { used });
         }
         Ok(Some(OBJECTS.unchanged_since(found.revision)))
+    }
+
+    /// Returns the key of a `volume` object with its name in the engine.
+    fn volume_name(&self, row: &KeyValue) -> Option<(ObjectKey, String)> {
+        let key = OBJECTS.key_of(row).filter(|key| key.kind == Kind::Volume)?;
+        let name = match self.decode(row).map(|it| it.definition.spec) {
+            Ok(Spec::Volume(spec)) => spec.name_on_engine(&key.group, &key.name),
+            _ => format!("{}-{}", key.group, key.name),
+        };
+        Some((key, name))
     }
 
     /// Leaves out the orphans that services of the same owner still use, as in a rollout that has not
@@ -106,12 +120,12 @@ pub(crate) fn route_credentials(definition: &Definition) -> Vec<ObjectKey> {
 }
 
 /// Returns whether the definition's containers use the object, resolving names as
-/// rendering does. `exists` reports whether an object exists.
-fn uses(definition: &Definition, wanted: &ObjectKey, exists: impl Fn(&ObjectKey) -> bool) -> bool {
+/// rendering does.
+fn uses(definition: &Definition, wanted: &ObjectKey, volumes: &VolumeNames) -> bool {
     let Spec::Containers(spec, init) = &definition.spec else { return false };
     let group = &definition.meta.group;
     [Some(spec), init.as_ref()].into_iter().flatten().any(|spec| match wanted.kind {
-        Kind::Volume => mounts(spec, group, wanted, &exists),
+        Kind::Volume => mounts(spec, group, wanted, volumes),
         Kind::Certkey | Kind::Httpauth => route_credentials(definition).contains(wanted),
         Kind::Backuptarget => spec.backup_target().as_ref() == Some(wanted),
         _ => joins(spec, wanted),
@@ -122,19 +136,20 @@ fn mounts(
     spec: &ContainersSpec,
     group: &str,
     wanted: &ObjectKey,
-    exists: impl Fn(&ObjectKey) -> bool,
+    volumes: &VolumeNames,
 ) -> bool {
     spec.volumes.iter().filter(|volume| volume.kind == VolumeType::Volume).any(|volume| {
         let bare = volume.name.strip_prefix(&format!("{group}-")).unwrap_or(&volume.name);
         let object = [volume.name.as_str(), bare]
             .into_iter()
             .map(|name| ObjectKey::new(Kind::Volume, group, name))
-            .find(|key| !volume.exact_name && exists(key));
+            .find(|key| !volume.exact_name && volumes.contains_key(key));
         match object {
             Some(object) => object == *wanted,
             // Otherwise match by engine name, which works across groups.
             None => {
-                volume.name == format!("{}-{}", wanted.group, wanted.name)
+                volumes.get(wanted) == Some(&volume.name)
+                    || volume.name == format!("{}-{}", wanted.group, wanted.name)
                     || docker_names::volume_key(&volume.name) == *wanted
             }
         }
