@@ -75,6 +75,23 @@ async fn a_volume_is_not_deleted_while_another_project_mounts_it_as_external() {
 }
 
 #[tokio::test]
+async fn a_tmpfs_or_a_subdirectory_in_place_of_data_is_named() {
+    let it = control().await;
+    let mount = |more| format!("volumes: [{{type: volume, name: rows, mountPoint: /data{more}}}]");
+    assert_eq!(apply(&it, "shop", &service("db", &mount(""))).await, None);
+    record(&it, "volume", "rows").await;
+
+    for (fields, source) in
+        [("tmpfs: {/data: ''}".to_owned(), "tmpfs"), (mount(", subdirectory: new"), "rows/new")]
+    {
+        let text = service("db", &fields).replace("GROUP", "shop");
+        let warnings = it.objects().apply(&text, "shop.yaml", true, &kim()).await.unwrap().warnings;
+        let expected = format!("now mounts `{source}` at `/data`");
+        assert!(warnings.iter().any(|it| it.message.contains(&expected)), "{warnings:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_second_project_may_not_declare_the_volume_of_the_first() {
     let (it, named) = (control().await, volume("engineName: rows"));
     assert_eq!(apply(&it, "shop", &named).await, None);

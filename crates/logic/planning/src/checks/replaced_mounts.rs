@@ -22,12 +22,12 @@ impl Planner<'_> {
             let (Spec::Containers(wanted, _), key) = (&definition.spec, definition.key()) else {
                 continue;
             };
-            if wanted.volumes.is_empty() {
+            if wanted.volumes.is_empty() && wanted.tmpfs.is_empty() {
                 continue;
             }
             let stored = self.stored_object(&key).ok().flatten().map(|it| it.definition.spec);
             let Some(Spec::Containers(stored, _)) = stored else { continue };
-            if stored.volumes == wanted.volumes {
+            if stored.volumes == wanted.volumes && stored.tmpfs == wanted.tmpfs {
                 continue;
             }
             if locations.is_none() {
@@ -41,7 +41,7 @@ impl Planner<'_> {
                     "`{}` now mounts `{}` at `{}`; smr copies nothing there from `{}` on {}, which it used before; \
                      to use that again, restore the previous mount",
                     key.short(),
-                    source(new).replace("(( .index ))", "N"),
+                    new.replace("(( .index ))", "N"),
                     data.mount_point,
                     data.source,
                     nodes.get(&data.node).map_or("its node", String::as_str),
@@ -107,12 +107,8 @@ impl Planner<'_> {
     }
 }
 
-/// Returns the mount of `wanted` that takes the place of `data`, if `stored` still used that.
-fn replacement<'a>(
-    data: &LocatedVolume,
-    stored: &ContainersSpec,
-    wanted: &'a ContainersSpec,
-) -> Option<&'a Volume> {
+/// Returns the source of `wanted` that takes the place of `data`, if `stored` still used that.
+fn replacement(data: &LocatedVolume, stored: &ContainersSpec, wanted: &ContainersSpec) -> Option<String> {
     let is_there = |it: &&Volume| is_same_path(&it.mount_point, &data.mount_point);
     let has_data = |it: &Volume| {
         let is_original = !it.host_path.is_empty() && is_same_path(&it.host_path, &data.source);
@@ -120,7 +116,19 @@ fn replacement<'a>(
     };
     let before = stored.volumes.iter().find(is_there);
     let was_used = before.map_or(data.kind == VolumeOrigin::Image, has_data);
-    wanted.volumes.iter().find(is_there).filter(|it| was_used && !has_data(it))
+    if !was_used {
+        return None;
+    }
+
+    let Some(new) = wanted.volumes.iter().find(is_there) else {
+        let is_tmpfs = wanted.tmpfs.keys().any(|path| is_same_path(path, &data.mount_point));
+        return is_tmpfs.then(|| "tmpfs".to_owned());
+    };
+    let is_same = has_data(new) && before.is_none_or(|it| it.subdirectory == new.subdirectory);
+    (!is_same).then(|| match &*new.subdirectory {
+        "" => source(new).to_owned(),
+        subdirectory => format!("{}/{subdirectory}", source(new)),
+    })
 }
 
 fn source(mount: &Volume) -> &str {
