@@ -16,7 +16,7 @@ use std::{collections::BTreeSet, net::IpAddr, path::Path};
 use crate::{
     Definition, Kind, ObjectKey, PortRange, Protocol, Spec, port_ranges,
     schedule::pipes::has_unchecked_pipe,
-    spec::{ContainersSpec, Port, Route, SpreadKind, Strategy, Volume, VolumeType},
+    spec::{ContainersSpec, Port, Route, SpreadKind, Strategy, UpdateOrder, Volume, VolumeType},
 };
 
 /// One such setting.
@@ -47,6 +47,7 @@ enum Cause {
     Nodes,
     AgentsOfUniform,
     DatabaseWithReplicas { mount_point: String },
+    DatabaseStartsFirst { mount_point: String },
     HashAsPassword,
     EmptyPassword { route: String },
     MissingRclone,
@@ -290,19 +291,21 @@ impl Hazards {
     }
 
     fn check_database(&mut self, spec: &ContainersSpec) {
-        let is_locked = |it: &Volume| is_database_directory(&spec.image, &it.mount_point);
-        let mut volumes = spec.volumes.iter();
+        let starts_first =
+            spec.update.as_ref().is_some_and(|it| it.order == Some(UpdateOrder::StartFirst));
 
-        if let Some(volume) = volumes.find(|it| spec.has_writers_on_one_node(it) && is_locked(it)) {
-            self.add(
-                Cause::DatabaseWithReplicas { mount_point: volume.mount_point.clone() },
-                "spec.replicas",
-                format!(
-                    "several database servers on one `{}` would overwrite each other's data",
-                    volume.mount_point
-                ),
-                "keep one replica; for a cluster, write a service with its own volume for each member",
-            );
+        for volume in spec.volumes.iter().filter(|it| is_database_storage(&spec.image, it)) {
+            let mount_point = volume.mount_point.clone();
+            let message =
+                format!("two database servers on one `{mount_point}` would overwrite each other's data");
+
+            if spec.has_writers_on_one_node(volume) {
+                let hint = "keep one replica; for a cluster, write a service with its own volume for each member";
+                self.add(Cause::DatabaseWithReplicas { mount_point }, "spec.replicas", message, hint);
+            } else if starts_first {
+                let hint = "remove `order`, so that the old server stops first";
+                self.add(Cause::DatabaseStartsFirst { mount_point }, "spec.update.order", message, hint);
+            }
         }
     }
 
@@ -330,16 +333,24 @@ impl Hazards {
     }
 }
 
-/// Returns whether a well-known database keeps its files there. The lock files of most of them name
+/// Returns whether a well-known database keeps its files in a mount. The lock files of most of them name
 /// a process, and so do not keep out a server in another container.
-fn is_database_directory(image: &str, mount_point: &str) -> bool {
+fn is_database_storage(image: &str, volume: &Volume) -> bool {
     const DIRECTORIES: [&str; 3] = ["/var/lib/postgresql", "/var/lib/mysql", "/data/db"];
-    const IMAGES_WITH_DATA: [&str; 2] = ["redis", "valkey"];
+    const IMAGES: [&str; 6] = ["postgres", "mysql", "mariadb", "mongo", "redis", "valkey"];
 
-    let (path, image) = (Path::new(mount_point), crate::full_image_name(image));
+    let (path, image) = (Path::new(&volume.mount_point), crate::full_image_name(image));
     let name = image.rsplit('/').next().and_then(|it| it.split(':').next()).unwrap_or_default();
-    DIRECTORIES.iter().any(|directory| path.starts_with(directory))
-        || (path == Path::new("/data") && IMAGES_WITH_DATA.contains(&name))
+    let is_usual_path = DIRECTORIES.iter().any(|directory| path.starts_with(directory));
+    let is_server = IMAGES.contains(&name);
+
+    // The other host paths of these images are usually configurations and scripts.
+    !volume.read_only
+        && match volume.kind {
+            VolumeType::Volume => is_usual_path || is_server,
+            VolumeType::Bind => is_usual_path || (is_server && path == Path::new("/data")),
+            VolumeType::Tmpfs | VolumeType::Files => false,
+        }
 }
 
 impl ContainersSpec {
@@ -422,7 +433,8 @@ mod tests {
             ("mariadb", 2, "data", "/var/lib/mysql", true),
             ("mariadb", 1, "data", "/var/lib/mysql", false),
             ("mariadb", 2, "data-(( .index ))", "/var/lib/mysql", false),
-            ("mariadb", 2, "data", "/var/lib/mysql-files", false),
+            ("redis:7", 2, "data", "/store", true),
+            ("web", 2, "data", "/var/lib/mysql-files", false),
             ("web", 2, "data", "/data", false),
         ] {
             let volumes = json!([{"type": "volume", "name": name, "mountPoint": mount_point}]);
@@ -433,6 +445,20 @@ mod tests {
             let found = hazards(&serde_json::from_value(document).unwrap());
             assert_eq!(!found.is_empty(), is_hazard, "{spec}");
         }
+    }
+
+    #[test]
+    fn a_database_does_not_start_beside_its_predecessor() {
+        let paths = |image, order| {
+            let volumes = json!([{"type": "volume", "name": "data", "mountPoint": "/data"}]);
+            let spec = json!({"image": image, "update": {"order": order}, "volumes": volumes});
+            let document = json!({"kind": "containers", "meta": {"group": "shop", "name": "db"}, "spec": spec});
+            let found = hazards(&serde_json::from_value(document).unwrap());
+            found.into_iter().map(|it| it.path).collect::<Vec<_>>()
+        };
+
+        assert_eq!(paths("redis", "start-first"), ["spec.update.order"]);
+        assert!(paths("redis", "stop-first").is_empty() && paths("web", "start-first").is_empty());
     }
 
     #[test]
