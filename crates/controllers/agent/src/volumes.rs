@@ -56,7 +56,8 @@ pub(crate) fn refuse_unprepared(
 
     let message = format!(
         "the image of `{}/{}` declares the volume `{path}`, and what a step writes there would not reach the \
-         service; mount a named volume at that path, or accept this with `x-smr: {{ignore: [unprepared_volumes]}}`",
+         service; mount a named volume at that path, which starts without what the service has there now, or keep \
+         that and accept this with `x-smr: {{ignore: [unprepared_volumes]}}`",
         service.group, service.name
     );
     Err(ActionError { kind: ActionErrorKind::Refused, code: ReasonCode::EmptyStart, message })
