@@ -225,13 +225,17 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
     if args.node.is_some() && args.into.is_none() {
         printer.note("note: files that the backup excludes are not copied from another node");
     }
+    let others = if args.into.is_none() { other_users(&client, replica).await? } else { String::new() };
+    if args.yes && !others.is_empty() {
+        printer.note(format_args!("note: this replaces the data of {name}{others}"));
+    }
     if args.into.is_none() && !args.yes {
         let Snapshot { id, time, .. } = snapshot;
         let how = if args.online { "Load into" } else { "Stop, and replace the data of" };
         let ago = age(*time, Timestamp::now());
         let loss = if args.no_save { ", and lose the present data" } else { "" };
         let question =
-            format!("{how} {name} on {node}, with snapshot {id} from {time:.0} ({ago} ago){loss}?");
+            format!("{how} {name}{others} on {node}, with snapshot {id} from {time:.0} ({ago} ago){loss}?");
         confirm(settings, &question)?;
     }
 
@@ -297,4 +301,18 @@ pub(super) async fn wait_until_ready(
         settings.printer.note(format_args!("note: the data of {replica} is on {node}"));
     }
     ready.map(drop)
+}
+
+/// Names the other replicas that have their data in a volume of this one, to follow its name in a sentence.
+async fn other_users(client: &Client, replica: &ReplicaKey) -> Result<String, smr_client::Error> {
+    let (all, name) = (client.volumes().await?.items, replica.generated_name());
+    let (own, others): (Vec<_>, Vec<_>) =
+        all.iter().partition(|it| it.group == replica.group && it.replica == name);
+
+    let shared = others.iter().filter(|it| {
+        own.iter().any(|own| (own.node_id, &own.source) == (it.node_id, &it.source))
+    });
+    let names: std::collections::BTreeSet<_> =
+        shared.map(|it| format!(" and {}/{}", it.group, it.replica)).collect();
+    Ok(names.into_iter().collect())
 }
