@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::JOB_RUNS;
 use smr_model::{
-    Availability, CopyState, JobRunState, NodeRole, ReplicaKey, RolloutState, spec::UpdateOrder,
+    Availability, CopyState, JobRunState, NodeRole, ReplicaKey, RolloutState, ServiceKey,
+    spec::UpdateOrder,
 };
 use smr_operations::Records as _;
 use smr_reconcile::{handover_order, pinning_volume};
@@ -197,7 +198,7 @@ impl World {
         let fail = |message: String| Some(Failure { check: Check::DesiredReplicasRun, message });
         let spec = object.spec()?;
         let meta = &object.definition.meta;
-        let name = (meta.group.clone(), meta.name.clone());
+        let name = ServiceKey::new(&meta.group, &meta.name);
 
         if let Some((rollout, _)) = mirror.rollouts.get(&name) {
             let is_settled = rollout.state.is_terminal()
@@ -212,7 +213,7 @@ impl World {
         let indexes: Vec<u32> =
             if spec.is_global() { Vec::new() } else { (1..=spec.replica_count()).collect() };
         for index in indexes {
-            let key = ReplicaKey::new(&name.0, &name.1, index);
+            let key = ReplicaKey::new(&name.group, &name.name, index);
             match mirror.assignments.get(&key) {
                 None => return fail(format!("{key} has no assignment")),
                 Some((it, _)) if it.uid != object.uid => {
@@ -225,8 +226,8 @@ impl World {
             }
         }
 
-        let range =
-            ReplicaKey::new(&name.0, &name.1, 0)..=ReplicaKey::new(&name.0, &name.1, u32::MAX);
+        let range = ReplicaKey::new(&name.group, &name.name, 0)
+            ..=ReplicaKey::new(&name.group, &name.name, u32::MAX);
         for (key, (it, _)) in mirror.assignments.range(range) {
             let Some(id) = it.node else { continue };
             // A start that a user requested is not retried.

@@ -11,12 +11,12 @@ use std::{
 
 use jiff::Timestamp;
 use smr_membership::FailureDetector;
-use smr_model::{DownCause, Health};
+use smr_model::{DownCause, Health, ServiceKey};
 use smr_placement::Controller;
 use smr_state::MemoryView;
 
 use self::health::{PendingCheck, Transfer};
-use crate::{ time::Ms};
+use crate::time::Ms;
 
 /// The purpose of a controller's write.
 #[derive(Debug, Clone, PartialEq, Eq)]

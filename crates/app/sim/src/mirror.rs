@@ -14,7 +14,7 @@ use smr_keyspace::{
 };
 use smr_model::{
     Assignment, Definition, EngineSpec, Health, Member, NodeHealth, NodeSettings, NodeStatus,
-    ObjectKey, Reason, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout, Spec,
+    ObjectKey, Reason, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout, ServiceKey, Spec,
     spec::ContainersSpec,
 };
 use smr_reconcile::{OtherNode, RemoteStatus};
@@ -86,7 +86,6 @@ pub(crate) struct Mirror {
     pub(crate) removed: BTreeSet<u64>,
     pub(crate) node_statuses: BTreeMap<u64, NodeStatus>,
 }
-
 
 /// The agent's access to objects.
 impl Records for Mirror {

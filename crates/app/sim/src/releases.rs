@@ -7,7 +7,7 @@ mod programs;
 use std::{collections::BTreeMap, task::Poll};
 
 use smr_control::{Actor, is_rollback_unstored};
-use smr_keyspace::{RELEASES, };
+use smr_keyspace::RELEASES;
 use smr_model::{ProjectRelease, ReleaseState};
 use smr_pki::Role;
 use smr_wire::ApplyQuery;

@@ -596,3 +596,13 @@ fn numbers(numbers: &[u64]) -> String {
 fn owner_text(owner: &Owner) -> String {
     format!("`{}/{}/{}`", owner.kind, owner.group, owner.name)
 }
+
+/// Reads the parameter `kind` of a query.
+pub(crate) fn kind_parameter(text: Option<&str>) -> Result<Option<Kind>, Error> {
+    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
+    text.parse().map(Some).map_err(|_| Error::Parameter {
+        name: "kind",
+        value: text.to_owned(),
+        allowed: format!("one of {}", Kind::ALL.map(Kind::as_str).join(", ")),
+    })
+}

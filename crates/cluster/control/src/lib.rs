@@ -88,7 +88,7 @@ pub use runtime::{
     ResourceUsage, Runtime, TakeOvers,
 };
 pub use smr_placement::{
-    AssignmentBatch,  RecordedImage, TagImages,
+    AssignmentBatch, RecordedImage, TagImages,
     release::{RollbackCause, is_rollback_unstored},
 };
 pub use smr_planning::{

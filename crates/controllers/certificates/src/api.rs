@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_control::{Control, Error};
 use smr_ingress::{CLOSED_PORTS_SETTING, ObjectRoute};
 use smr_keyspace::{SITE_RENEWALS, TROUBLES};
-use smr_model::{Kind, ObjectKey, ReplicaStatus, TroubleSubject, spec::Route};
+use smr_model::{Kind, ObjectKey, ReplicaStatus, ServiceKey, TroubleSubject, spec::Route};
 use smr_wire::{
     ApiError, CertificateProblemCode, Code, ReplicaQuery, RouteCertificate, RouteList,
     RouteRenewal, RouteView, WebRoot,
@@ -90,7 +90,7 @@ async fn describe(
     let (certificates, local) = (statuses(control, sites, now)?, control.with_stale_reads(true));
     let mut items = Vec::new();
     for routes in sites.routes.chunk_by(|one, other| one.object == other.object) {
-        let (group, name) = &routes[0].object;
+        let ServiceKey { group, name } = &routes[0].object;
         let query = ReplicaQuery { group: Some(group.clone()), name: Some(name.clone()) };
         let replicas = local.replicas().list(&query).await?.items;
         let maintenance = control.replicas().maintenance_message(group, name)?;

@@ -9,7 +9,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use smr_control::{Control, Error};
 use smr_ingress::{Exposures, ObjectRoute};
 use smr_keyspace::{Change, HEALTH, OBJECTS, Row, SITE_RENEWALS, STATUSES};
-use smr_model::{Kind, ObjectKey, Spec, spec::RouteTls};
+use smr_model::{Kind, ObjectKey, ServiceKey, Spec, spec::RouteTls};
 use smr_pki::HostCertificate;
 use smr_state::{Cache, Event, KeyValue, Revision};
 use smr_wire::Secret;
@@ -94,7 +94,7 @@ impl HostCache {
     pub(crate) fn wanted(&self) -> Wanted<'_> {
         let mut wanted = Wanted::new();
         let mut defined = BTreeSet::new();
-        for ObjectRoute { object: (group, name), route, is_defined } in &self.routes {
+        for ObjectRoute { object: ServiceKey { group, name }, route, is_defined } in &self.routes {
             let host = route.host.as_str();
             let source = match (&route.certificate, route.effective_tls()) {
                 _ if !is_defined && defined.contains(host) => continue,

@@ -143,7 +143,8 @@ impl Gitops {
     fn schedule_all(&self, entries: &mut BTreeMap<Name, Entry>) -> Result<(), Error> {
         let now = Timestamp::now();
         let existing = self.control().keys(&OBJECTS)?.into_iter().filter_map(repository_of);
-        for name in existing.chain(self.control().keys(&GITOPS)?) {
+        let reported = self.control().keys(&GITOPS)?.into_iter().map(|it| (it.group, it.name));
+        for name in existing.chain(reported) {
             entries.entry(name).or_default().schedule(now);
         }
         Ok(())
@@ -187,7 +188,7 @@ fn schedule_affected(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
     for change in batch.events.iter().map(smr_keyspace::Change::from) {
         if let Some((name, _action)) = change.key(&GITOPS_REQUESTS) {
             if change.written.is_some() {
-                entries.entry(name).or_default().schedule(soon);
+                entries.entry((name.group, name.name)).or_default().schedule(soon);
             }
             continue;
         }

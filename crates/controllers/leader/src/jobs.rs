@@ -14,7 +14,7 @@ use smr_keyspace::{
     ASSIGNMENTS, COPIES, JOB_RUNS, LOCATIONS, OBJECTS, RUNS, SCHEDULES, STOPS, VOLUME_DATA,
     service_of,
 };
-use smr_model::{Health, Kind};
+use smr_model::{Health, Kind, ServiceKey};
 use smr_store::{KeyValue, Store};
 
 use crate::{error::ControllerError, term::Term};
@@ -25,7 +25,6 @@ const MAX_SLEEP: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The number of objects whose writes are in flight at a time.
 const BATCH: usize = 64;
-
 
 /// Runs until the term is over.
 pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
@@ -123,10 +122,9 @@ fn add_concerned(
 
 /// Returns the object whose jobs a changed row may concern.
 fn concerned(kv: &KeyValue, known: &BTreeMap<ServiceKey, Timestamp>) -> Option<ServiceKey> {
-    let of_replica = |replica: smr_model::ReplicaKey| (replica.group, replica.name);
+    let of_replica = |replica: smr_model::ReplicaKey| replica.service();
     if let Some(object) = OBJECTS.key_of(kv) {
-        let service =
-            service_of(&object).map(|(group, name)| (group.to_owned(), name.to_owned()))?;
+        let service = service_of(&object).map(|(group, name)| ServiceKey::new(group, name))?;
         return (known.contains_key(&service) || (!kv.value.is_empty() && has_jobs(kv)))
             .then_some(service);
     }
@@ -169,7 +167,10 @@ fn has_jobs(object: &KeyValue) -> bool {
 }
 
 /// Brings the jobs of an object up to date. Returns when to look again, or `None` if it has none.
-async fn update(control: &Control, (group, name): &ServiceKey) -> Result<Option<Timestamp>, Error> {
+async fn update(
+    control: &Control,
+    ServiceKey { group, name }: &ServiceKey,
+) -> Result<Option<Timestamp>, Error> {
     let duties = control.data().data_plan().duties_of_object(group, name)?;
     control.data().perform(duties).await
 }

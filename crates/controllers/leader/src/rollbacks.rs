@@ -8,7 +8,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use smr_control::{Change, Reflector};
-use smr_keyspace::{ROLLOUTS, };
+use smr_keyspace::ROLLOUTS;
 use smr_model::ObjectKey;
 use smr_placement::release;
 

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use smr_model::ServiceKey;
 use tokio::{sync::watch, time::timeout};
 
 /// How long a question waits for a positive answer. A caller that has more time asks again.

@@ -21,7 +21,7 @@ pub(crate) fn clients_by_address(
     let mut clients: HashMap<IpAddr, Arc<ClientContainer>> = HashMap::new();
     let mut ambiguous = HashSet::new();
     for (key, containers) in &local.containers {
-        let links = links.get(&(key.group.clone(), key.name.clone()));
+        let links = links.get(&key.service());
         for addresses in containers {
             let networks = in_search_order(addresses.keys().map(String::as_str));
             // smr does not create such names; treat the container as unmanaged.

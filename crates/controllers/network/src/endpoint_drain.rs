@@ -10,7 +10,7 @@ use smr_agent::{Drained, Missing, Withdrawn};
 use smr_control::Control;
 use smr_host_net::connection_activity;
 use smr_ingress::DRAIN_TIME;
-use smr_model::Health;
+use smr_model::{Health, ServiceKey};
 use smr_peer::Peers;
 use tokio::time::{Instant, timeout};
 
@@ -47,7 +47,7 @@ impl smr_agent::DrainBarrier for DrainBarrier {
 
         let Withdrawn { replica, addresses, stop_timeout, .. } = withdrawn;
         let name = replica.generated_name();
-        let object = (replica.group, replica.name);
+        let object = ServiceKey::new(replica.group, replica.name);
         let is_exposed = self.applied.exposed_objects.borrow().contains(&object);
         // Clients that got the address from DNS keep using it, so their connections never go idle.
         let is_balanced =

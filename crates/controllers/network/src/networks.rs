@@ -16,7 +16,7 @@ use smr_keyspace::{OBJECTS, SERVICE_ADDRESSES, flannel_range};
 use smr_mesh::{
     Lease, NetworkConfig, SubnetKey, is_isolated_bridge, isolated_bridge, service_block, subnets_of,
 };
-use smr_model::{Kind, ServiceAddresses};
+use smr_model::{Kind, ServiceAddresses, ServiceKey};
 use smr_wire::{NetworkService, NetworkSubnet};
 use tokio::sync::watch;
 
@@ -316,7 +316,9 @@ pub(crate) fn services(
 ) -> (Vec<NetworkService>, Vec<String>) {
     let routed = shared.routed_addresses().borrow().clone();
     let (mut found, mut by_problem) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
-    for ((group, name), record) in control.network().service_addresses().unwrap_or_default() {
+    for (ServiceKey { group, name }, record) in
+        control.network().service_addresses().unwrap_or_default()
+    {
         let object = format!("{group}/{name}");
         found.extend(record.addresses.into_iter().map(|(network, address)| NetworkService {
             object: object.clone(),
@@ -430,7 +432,7 @@ mod tests {
             addresses: of.iter().map(|(name, ip)| ((*name).to_owned(), (*ip).into())).collect(),
             ..ServiceAddresses::default()
         };
-        let service = |name: &str| ("shop".to_owned(), name.to_owned());
+        let service = |name| ServiceKey::new("shop", name);
         let services = [
             (service("a"), record(&[("back", [10, 10, 255, 17]), ("cluster", [10, 10, 255, 40])])),
             (service("b"), record(&[("back", [10, 10, 255, 18]), ("bridge", [10, 10, 255, 1])])),

@@ -8,7 +8,7 @@ use std::{
 
 use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_host_net::{Service, ServiceBridge, ServiceRouting};
-
+use smr_model::ServiceKey;
 
 /// The inputs of the service rules other than endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,17 +36,17 @@ impl ServicePlanner {
         let mut objects: BTreeSet<ServiceKey> = if changed.all {
             self.objects.clear();
             let with_addresses = endpoints.objects_with_vips();
-            with_addresses.map(|(group, name)| (group.to_owned(), name.to_owned())).collect()
+            with_addresses.map(|(group, name)| ServiceKey::new(group, name)).collect()
         } else {
             let own = local.changed_since(&self.local).cloned();
             let replicas = changed.replicas.into_iter().chain(own);
-            changed.objects.into_iter().chain(replicas.map(|key| (key.group, key.name))).collect()
+            changed.objects.into_iter().chain(replicas.map(|key| key.service())).collect()
         };
         // They are few and short-lived, so they are not matched against the changes of their successors.
         objects.append(&mut self.renamed);
 
         for object in objects {
-            if endpoints.served_by(&object.0, &object.1) != object.1 {
+            if endpoints.served_by(&object.group, &object.name) != object.name {
                 self.renamed.insert(object.clone());
             }
 
@@ -71,7 +71,7 @@ impl ServicePlanner {
         let mut plan = ServiceRouting { device, ..ServiceRouting::default() };
         let in_use: BTreeSet<&String> =
             self.local.containers.values().flatten().flat_map(BTreeMap::keys).collect();
-        for ((group, name), services) in &self.objects {
+        for (ServiceKey { group, name }, services) in &self.objects {
             for (address, (network, replicas)) in services {
                 let bridge = interfaces.bridges.get(network);
                 // The rules would refuse the clients on a network without a bridge, such as macvlan. DNS gives them the replicas instead.
@@ -96,7 +96,7 @@ impl ServicePlanner {
 fn services(
     endpoints: &Endpoints,
     local: &LocalEndpoints,
-    (group, name): &ServiceKey,
+    ServiceKey { group, name }: &ServiceKey,
 ) -> BTreeMap<Ipv4Addr, (String, BTreeSet<Ipv4Addr>)> {
     let addresses = endpoints.routed_addresses(group, name);
     let server = endpoints.served_by(group, name);

@@ -8,7 +8,7 @@ use std::{
 
 use smr_dns::{NameError, Port, Protocol, Replica, Zone, ZoneBuilder, ZonePart};
 use smr_endpoints::{Endpoint, EndpointChanges, Endpoints, LocalEndpoints};
-use smr_model::PortMapping;
+use smr_model::{PortMapping, ServiceKey};
 
 /// The key of the zone part that holds node names. Keys of objects contain a slash.
 const NODES_PART: &str = "nodes";
@@ -76,14 +76,12 @@ impl ZoneDiff {
                     });
                     changed
                         .objects
-                        .extend(changes.map(|(group, name)| (group.to_owned(), name.to_owned())));
+                        .extend(changes.map(|(group, name)| ServiceKey::new(group, name)));
                 }
                 if !Arc::ptr_eq(&previous_local, local) {
                     changed.replicas.extend(local.changed_since(&previous_local).cloned());
                     let started_or_stopped = local.containers_changed_since(&previous_local);
-                    changed
-                        .objects
-                        .extend(started_or_stopped.map(|it| (it.group.clone(), it.name.clone())));
+                    changed.objects.extend(started_or_stopped.map(|it| it.service()));
                 }
                 if changed.replicas.len() <= MAX_INCREMENTAL_REPLICAS {
                     let parts = build_parts(endpoints, local, settings, changed)?;
@@ -147,10 +145,10 @@ fn build_parts(
                 zone.own_records(it);
             });
         })?;
-        objects.insert((key.group, key.name));
+        objects.insert(ServiceKey::new(key.group, key.name));
     }
 
-    for (group, object) in objects {
+    for ServiceKey { group, name: object } in objects {
         let part = format!("{group}/{object}");
         add_part(part, &|zone| {
             add_object_records(zone, endpoints, local, settings, &group, &object);

@@ -274,7 +274,8 @@ impl TakeOvers for NodeTakeOvers {
 
         let view = TakeOverView { plan: lines, warnings, ..record.view() };
         if !query.dry_run {
-            let release = PendingApply { apply, timeout: Duration::from_secs(request.timeout_seconds) };
+            let release =
+                PendingApply { apply, timeout: Duration::from_secs(request.timeout_seconds) };
             self.start(record, actor, Some(release)).await?;
         }
         Ok(view)

@@ -12,7 +12,7 @@ use smr_keyspace::{
     STATUSES, SUBNETS, service_of,
 };
 use smr_mesh::{Lease, NetworkConfig};
-use smr_model::{ServiceKey, Health, Member, PortMapping, ReplicaKey, ServiceAddresses};
+use smr_model::{Health, Member, PortMapping, ReplicaKey, ServiceAddresses, ServiceKey};
 use smr_state::{Cache, Event, KeyValue, Revision};
 
 use crate::{
@@ -159,7 +159,10 @@ impl Endpoints {
             }
         } else if let Some(object) = change.key(&OBJECTS) {
             if service_of(&object).is_some() {
-                self.set_object(ServiceKey::new(object.group, object.name), Row::new(change.written));
+                self.set_object(
+                    ServiceKey::new(object.group, object.name),
+                    Row::new(change.written),
+                );
             }
         } else if let Some((object, row)) = change.row(&SERVICE_ADDRESSES) {
             // For an unreadable record, the name resolves to the replicas directly.
@@ -432,7 +435,9 @@ impl Endpoints {
 
     /// Returns the group and name of each object that has virtual addresses.
     pub fn objects_with_vips(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.service_addresses.keys().map(|ServiceKey { group, name }| (group.as_str(), name.as_str()))
+        self.service_addresses
+            .keys()
+            .map(|ServiceKey { group, name }| (group.as_str(), name.as_str()))
     }
 
     /// Returns the local containers that are yet to become ready, with the names of their services.

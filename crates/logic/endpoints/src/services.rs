@@ -10,14 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use smr_keyspace::{
     Change, FLANNEL_PREFIX, FORMER_SERVICE_ADDRESSES, OBJECTS, RELEASES, Row, SERVICE_ADDRESSES,
-    SUBNETS,  service_of,
+    SUBNETS, service_of,
 };
 use smr_mesh::{
-    Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, ServicePlan,
-    ServiceView, SubnetKey, allocate_addresses,
+    Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, ServicePlan, ServiceView,
+    SubnetKey, allocate_addresses,
 };
-use smr_model::{ServiceKey, 
-    FormerServiceAddresses, Kind, ObjectKey, ProjectRelease, ServiceAddresses, spec::OVERLAY,
+use smr_model::{
+    FormerServiceAddresses, Kind, ObjectKey, ProjectRelease, ServiceAddresses, ServiceKey,
+    spec::OVERLAY,
 };
 use smr_state::{Cache, CmpOp, Compare, Event, KeyValue, Revision, Txn};
 
@@ -306,7 +307,8 @@ impl Services {
                 .map(|(network, address)| (*address, network.clone()))
                 .collect();
             let aliases = self.cached_names(service);
-            let successor = self.renamed.get(&service.group).and_then(|it| it.get(&service.name)).cloned();
+            let successor =
+                self.renamed.get(&service.group).and_then(|it| it.get(&service.name)).cloned();
             let record = ServiceAddresses { addresses, aliases, inherited, successor, problem };
             records.extend(self.store_txn(service, record, now));
         }

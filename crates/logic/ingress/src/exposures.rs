@@ -10,15 +10,14 @@ use smr_keyspace::{
     CLUSTER_SETTINGS, Change, HEALTH, NODE_SETTINGS, OBJECTS, Row, STATUSES, STOPS, decode,
 };
 use smr_mesh::HostPort;
-use smr_model::{ServiceKey, 
+use smr_model::{
     Availability, ContainerFacts, DEFAULT_PREFIX, DownCause, Exposure, Health, IngressPort, Kind,
-    PortMapping, ReplicaKey,
+    PortMapping, ReplicaKey, ServiceKey,
     spec::{Port, Route},
 };
 use smr_state::{Cache, Event, KeyValue, Revision};
 
 use crate::replica::{Addresses, ContainerPorts, by_host_port};
-
 
 /// An object with ingress ports or routes.
 #[derive(Debug, Clone, PartialEq)]

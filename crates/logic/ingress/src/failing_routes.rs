@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use smr_model::{TroubleSubject, ServiceKey};
+use smr_model::{ServiceKey, TroubleSubject};
 
 use crate::Plan;
 

@@ -27,7 +27,7 @@ mod route_owners;
 mod slots;
 
 pub use claims::{Conflict, find_conflict, guard_warnings};
-pub use exposures::{Exposures,  ObjectRoute};
+pub use exposures::{Exposures, ObjectRoute};
 pub use failing_routes::{FailingRoutes, RequestCounts};
 pub use hash::stable_hash;
 pub use outages::{Outages, is_isolated, is_on_any};

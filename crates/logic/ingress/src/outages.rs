@@ -89,7 +89,11 @@ mod tests {
                 address: (NodeNumber::from_id(*node).range().addr(), 80).into(),
             };
             let backends = nodes.iter().map(backend).collect();
-            RoutePlan { object: smr_model::ServiceKey::new("shop", "web"), route: Route::default(), backends }
+            RoutePlan {
+                object: smr_model::ServiceKey::new("shop", "web"),
+                route: Route::default(),
+                backends,
+            }
         };
         let unreachable = BTreeSet::from([2, 3]);
         assert!(is_isolated(&[route(&[2, 3]), route(&[])], &unreachable, false));

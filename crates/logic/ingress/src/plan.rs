@@ -8,11 +8,10 @@ use std::{
 };
 
 use smr_mesh::{HostPort, PortForwarding, Transport};
-use smr_model::{ServiceKey, 
-    ReplicaKey,
+use smr_model::{
+    ReplicaKey, ServiceKey,
     spec::{ProxyProtocol, Route},
 };
-
 
 /// Where one node sends clients from outside.
 #[derive(Debug, Clone, Default, PartialEq)]

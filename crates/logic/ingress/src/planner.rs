@@ -10,10 +10,10 @@ use std::{
 
 use smr_endpoints::LocalEndpoints;
 use smr_mesh::{HostPort, NodeNumber, PortForwarding, PortTarget, PortTargets, Transport};
-use smr_model::{ServiceKey, IngressPort, ReplicaKey};
+use smr_model::{IngressPort, ReplicaKey, ServiceKey};
 
 use crate::{
-    exposures::{Exposures, },
+    exposures::Exposures,
     plan::{Backend, Plan, PortPlan, RoutePlan},
     releases::{Releases, Reported},
     replica::{Addresses, ContainerPorts, ReadyReplica},
@@ -276,7 +276,9 @@ impl<'a> PortOwners<'a> {
         // A renamed service must not take its predecessor's clients before it can serve them.
         let serving = objects.iter().filter(|object| object.has_ready_replicas());
         let served: BTreeSet<_> = serving
-            .flat_map(|object| object.host_ports().into_iter().map(|host| (&object.name.group, host)))
+            .flat_map(|object| {
+                object.host_ports().into_iter().map(|host| (&object.name.group, host))
+            })
             .collect();
 
         let mut claims = BTreeSet::new();

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
 use smr_mesh::HostPort;
-use smr_model::{ServiceKey, Exposure, IngressPort, best_route, spec::Route};
+use smr_model::{Exposure, IngressPort, ServiceKey, best_route, spec::Route};
 use smr_state::Revision;
 
 use crate::{
-    exposures::{ExposedObject, Exposures, },
+    exposures::{ExposedObject, Exposures},
     replica::{ReadyReplica, by_host_port},
 };
 
@@ -147,8 +147,9 @@ impl<'a> Releases<'a> {
     /// apply: the stricter list if one contains the other, and otherwise those of the majority.
     pub(crate) fn port(&self, host: HostPort) -> Option<(&IngressPort, Targets<'a>)> {
         let targets = |options: &IngressPort| {
-            let accepts =
-                |it: &&ServiceRelease<'a>| it.ports.get(&host).is_some_and(|it| admits(it, options));
+            let accepts = |it: &&ServiceRelease<'a>| {
+                it.ports.get(&host).is_some_and(|it| admits(it, options))
+            };
             let replicas = self.serving.iter().filter(accepts).flat_map(|it| &it.replicas);
             let mut targets: Targets<'a> =
                 replicas.filter_map(|it| Some((*it, *it.ports.published.get(&host)?))).collect();

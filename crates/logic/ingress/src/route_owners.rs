@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use smr_model::{spec::Route, ServiceKey};
+use smr_model::{ServiceKey, spec::Route};
 
-use crate::{ releases::Releases};
+use crate::releases::Releases;
 
 /// The objects that define each route, oldest first, by host and path.
 pub(crate) struct RouteOwners<'a>(BTreeMap<String, Vec<(&'a Releases<'a>, &'a Route)>>);

@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 
-use smr_model::{ServiceKey, DEFAULT_PREFIX, Kind, ObjectKey, ReplicaKey};
+use smr_model::{DEFAULT_PREFIX, Kind, ObjectKey, ReplicaKey, ServiceKey};
 
 /// The form of a table's keys.
 pub trait Key {

@@ -22,9 +22,7 @@ mod tests;
 mod values;
 
 pub use change::{Change, list_together};
-pub use key::{
-    AsKey, Group, ImageName, Key, OfService, Padded, Service, Text,  service_of,
-};
+pub use key::{AsKey, Group, ImageName, Key, OfService, Padded, Service, Text, service_of};
 pub use row::{DecodeError, Row, decode, encode, unreadable_rows};
 pub use rules::{Layout, Rules, WorkerView, Writer};
 pub use table::{Raw, RowKey, Span, Table, spanning};

@@ -220,6 +220,11 @@ impl<V> RowKey<V> {
         RowKey::new(self.as_str())
     }
 
+    /// Returns this key without its value's type.
+    pub fn raw(&self) -> RowKey<Raw> {
+        RowKey { text: self.text.clone(), value: PhantomData }
+    }
+
     /// Returns the key as text.
     pub const fn as_str(&self) -> &str {
         match &self.text {

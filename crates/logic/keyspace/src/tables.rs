@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_model::{
     Assignment, Event, FormerServiceAddresses, Inventory, Kind, Member, NodeHealth, NodeSettings,
     NodeStatus, NodeVolumes, ObjectKey, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout,
-    StartState, ServiceAddresses, StoppedReplicas,
+    ServiceAddresses, StartState, StoppedReplicas,
 };
 use smr_state::{KeyRange, Op};
 use smr_wire::{Alert, AlertReceiver, ClusterSettings, GitopsRequest};

@@ -59,8 +59,7 @@ pub use ports::{
 };
 pub use report::{Leases, LinkReport, Observation, Reports};
 pub use services::{
-    Addresses, FormerAddresses, ServicePlan, ServiceView, allocate_addresses,
-    service_block,
+    Addresses, FormerAddresses, ServicePlan, ServiceView, allocate_addresses, service_block,
 };
 pub use subnet::{Exhausted, SubnetKey, choose_subnet, subnets_of};
 pub use transit::{NodeNumber, TRANSIT_RANGE, TRANSIT_RANGE_V6, Transit, is_transit_range};

@@ -10,8 +10,8 @@ use std::{
     net::Ipv4Addr,
 };
 
-use smr_model::ServiceKey;
 use ipnet::Ipv4Net;
+use smr_model::ServiceKey;
 
 use crate::{Leases, NetworkConfig, Pools, SubnetKey, choose_subnet, isolated::reserved};
 
@@ -21,7 +21,6 @@ const BLOCK_PREFIX_LEN: u8 = 28;
 const MAX_ADDRESSES_PER_SUBNET: usize = 16_384;
 /// Services get at most one in this many subnets, which leaves the rest for nodes.
 const SUBNET_SHARE_DIVISOR: u32 = 4;
-
 
 /// Addresses by name of the network.
 pub type Addresses = BTreeMap<String, Ipv4Addr>;

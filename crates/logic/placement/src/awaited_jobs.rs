@@ -3,14 +3,14 @@
 //! A node would wait for them too, but a replica that is assigned the new release cannot restart
 //! or fail over with the old one.
 
-use smr_model::{ServiceKey, 
-    ReplicaKey, ReplicaState, Spec,
+use smr_model::{
+    ReplicaKey, ReplicaState, ServiceKey, Spec,
     spec::{Condition, Dependency},
 };
 use smr_reconcile::is_job;
 
 use crate::{
-    Controller,  controller::Scope, object::Object, project::GateState, rollout::AwaitedJobs,
+    Controller, controller::Scope, object::Object, project::GateState, rollout::AwaitedJobs,
 };
 
 impl From<Option<&GateState>> for AwaitedJobs {
@@ -47,9 +47,7 @@ impl Controller {
 
     pub(crate) fn wake_dependents(&mut self, group: &str, job: &str) {
         if !self.awaiting.is_empty() {
-            for name in
-                self.awaiting.remove(&ServiceKey::new(group, job)).unwrap_or_default()
-            {
+            for name in self.awaiting.remove(&ServiceKey::new(group, job)).unwrap_or_default() {
                 self.mark(name, Scope::Rollout);
             }
         }

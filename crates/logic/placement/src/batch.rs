@@ -6,7 +6,9 @@ use serde::Serialize;
 use smr_keyspace::{
     ASSIGNMENTS, OBJECTS, RELEASES, RESTARTS, ROLLOUTS, RowKey, STATUSES, VERDICTS,
 };
-use smr_model::{ServiceKey, Assignment, Event, GenerationStatus, ObjectKey, ProjectRelease, ReplicaKey, Rollout};
+use smr_model::{
+    Assignment, Event, GenerationStatus, ObjectKey, ProjectRelease, ReplicaKey, Rollout, ServiceKey,
+};
 use smr_state::{Compare, MAX_TXN_BYTES, Op, Revision, Txn};
 
 /// Maximum operations, and compares, per transaction.
@@ -105,7 +107,12 @@ impl AssignmentBatch {
 
     /// Writes a project's release. It has a name that sorts last, so it is committed after the
     /// verdicts that it rests on.
-    pub(crate) fn put_release(&mut self, group: &str, release: &ProjectRelease, revision: Revision) {
+    pub(crate) fn put_release(
+        &mut self,
+        group: &str,
+        release: &ProjectRelease,
+        revision: Revision,
+    ) {
         self.writes_for(group, "~").put(&RELEASES.key(group), release, revision);
     }
 

@@ -11,14 +11,15 @@ use smr_keyspace::{
     ASSIGNMENTS, COPIES, Change, HEALTH, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, RELEASES,
     REMOVED, RESTARTS, ROLLOUTS, Row, STATUSES, STOPS, VERDICTS, VOLUMES, service_of,
 };
-use smr_model::{ServiceKey, 
-    Assignment, Kind, ObjectKey, ProjectRelease, ReplicaKey, ReplicaStatus, ReplicaVolumes, Rollout, Spec,
+use smr_model::{
+    Assignment, Kind, ObjectKey, ProjectRelease, ReplicaKey, ReplicaStatus, ReplicaVolumes,
+    Rollout, ServiceKey, Spec,
 };
 use smr_scheduler::{KeptContainer, Node, Scheduler};
 use smr_state::{KeyValue, Revision};
 
 use crate::{
-    AppliedObject,  NODE_PREFIXES, Nodes, VolumeDirectory,
+    AppliedObject, NODE_PREFIXES, Nodes, VolumeDirectory,
     nodes::Changed,
     object::{CurrentGeneration, DesiredState, Object, ObservedStatus, PreviousGeneration},
     port_conflicts::PortConflicts,
@@ -417,8 +418,10 @@ impl Controller {
     /// engine volume.
     fn apply_volume(&mut self, key: ObjectKey, kv: Option<&KeyValue>) {
         let first = ServiceKey::new(&key.group, "");
-        let of_group =
-            self.objects.range(first..).take_while(|(ServiceKey { group, .. }, _)| *group == key.group);
+        let of_group = self
+            .objects
+            .range(first..)
+            .take_while(|(ServiceKey { group, .. }, _)| *group == key.group);
         let users = of_group.filter(|(_, object)| {
             object.current().is_some_and(|current| current.has_named_volumes)
         });

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use smr_keyspace::Row;
-use smr_model::{ServiceKey, Definition, ReplicaKey, VolumeCopy};
+use smr_model::{Definition, ReplicaKey, ServiceKey, VolumeCopy};
 use smr_reconcile::{has_read_volumes, read_volumes};
 
-use crate::{Controller,  controller::Scope};
+use crate::{Controller, controller::Scope};
 
 impl Controller {
     pub(crate) fn apply_copy(&mut self, key: (ReplicaKey, u64), row: Row<VolumeCopy>) {

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_model::{ServiceKey, 
-    Assignment, Availability, Event, Kind, ObjectKey, Reason, ReplicaKey, RolloutState,
+use smr_model::{
+    Assignment, Availability, Event, Kind, ObjectKey, Reason, ReplicaKey, RolloutState, ServiceKey,
     VolumeSearch,
 };
 use smr_reconcile::{has_named_volumes, has_read_volumes};
 use smr_scheduler::Replica;
 
 use crate::{
-    AssignmentBatch, Controller,  Nodes, UnlocatedReplica, VolumePlacement,
+    AssignmentBatch, Controller, Nodes, UnlocatedReplica, VolumePlacement,
     controller::Scope,
     object::{DesiredState, PreviousGeneration},
     rollout::{AwaitedJobs, RolloutInput, RolloutReplica, RolloutStep, rollout},
@@ -615,7 +615,11 @@ impl Controller {
                 );
                 tracing::info!(replica = %replica, %message, "moving replica");
                 let key = ObjectKey::new(Kind::Containers, &name.group, replica.generated_name());
-                batch.event(&name.group, &name.name, event(&self.name, now, "assigned", key, message));
+                batch.event(
+                    &name.group,
+                    &name.name,
+                    event(&self.name, now, "assigned", key, message),
+                );
             }
 
             batch.put(&replica, &after, stored_at);

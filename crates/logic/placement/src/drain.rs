@@ -5,10 +5,10 @@
 //! assignments and statuses alone, so it holds across several drains and a change of leader.
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{ServiceKey, RolloutState, Spec};
+use smr_model::{RolloutState, ServiceKey, Spec};
 use smr_reconcile::is_job;
 
-use crate::{Controller, };
+use crate::Controller;
 
 impl Controller {
     /// Returns how many ready replicas may leave drained nodes now, or `None` for any number. Also

@@ -8,9 +8,11 @@ use serde::Deserialize;
 use smr_keyspace::{
     ASSIGNMENTS, EVENT_SLOTS, EVENTS, HEALTH, HISTORY, HOLDS, INSTANCES, LOCATIONS, NODE_SETTINGS,
     NODES, OBJECTS, PAST_RELEASES, RELEASES, REMOVED, RESTARTS, RowKey, STATUSES, TOKENS,
-    VOLUME_DATA, VOLUMES, 
+    VOLUME_DATA, VOLUMES,
 };
-use smr_model::{ServiceKey, Kind, ObjectKey, ReplicaKey, ReplicaVolumes, VolumeOrigin, docker_names};
+use smr_model::{
+    Kind, ObjectKey, ReplicaKey, ReplicaVolumes, ServiceKey, VolumeOrigin, docker_names,
+};
 use smr_state::{Compare, Op, RangeOutcome, RangeQuery, Revision, Txn};
 
 use crate::Nodes;

@@ -46,4 +46,3 @@ pub use membership::RaftMembers;
 pub use nodes::{NODE_PREFIXES, Nodes};
 pub use object::{AppliedObject, GenerationCause};
 pub use volumes::{UnlocatedReplica, VolumeDirectory, VolumeNode, VolumePlacement};
-

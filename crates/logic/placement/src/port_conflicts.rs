@@ -7,8 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{ServiceKey, ReasonCode, ReplicaStatus};
-
+use smr_model::{ReasonCode, ReplicaStatus, ServiceKey};
 
 /// How long a port conflict is remembered before the node is tried again.
 const CONFLICT_TTL: SignedDuration = SignedDuration::from_mins(10);

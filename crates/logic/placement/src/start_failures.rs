@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use smr_model::ServiceKey;
 use jiff::{SignedDuration, Timestamp};
-
+use smr_model::ServiceKey;
 
 /// How long the first node may fail. That covers several of its attempts.
 const FIRST_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);

@@ -8,13 +8,13 @@ mod history;
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use smr_model::{ServiceKey, 
-    GenerationStatus, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState, Rollout, Spec,
-    spec::Condition,
+use smr_model::{
+    GenerationStatus, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaState, Rollout, ServiceKey,
+    Spec, spec::Condition,
 };
 
 use crate::{
-    AssignmentBatch, Controller, 
+    AssignmentBatch, Controller,
     controller::Scope,
     object::{CurrentGeneration, Object},
     project::GateState,
@@ -119,7 +119,9 @@ impl Controller {
             }
             (Replicas::Failed(why), _) => ReleaseStatus::new(ReleaseState::Failed, why),
             (_, Some(GateState::Failed(why))) => ReleaseStatus::new(ReleaseState::Failed, why),
-            (_, Some(GateState::Waiting(why))) => ReleaseStatus::new(ReleaseState::Progressing, why),
+            (_, Some(GateState::Waiting(why))) => {
+                ReleaseStatus::new(ReleaseState::Progressing, why)
+            }
             (Replicas::Starting, _) if self.is_succeeding(name) => {
                 return Some(self.judge_succession(name, object, current, now));
             }
@@ -128,7 +130,12 @@ impl Controller {
         Some((status, None))
     }
 
-    fn replicas(&self, name: &ServiceKey, object: &Object, current: &CurrentGeneration) -> Replicas {
+    fn replicas(
+        &self,
+        name: &ServiceKey,
+        object: &Object,
+        current: &CurrentGeneration,
+    ) -> Replicas {
         let indexes: Vec<u32> = match current.replicas {
             Some(count) => (1..=count).collect(),
             None => object.assignments.keys().copied().collect(),

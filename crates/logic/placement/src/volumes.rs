@@ -21,13 +21,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{ServiceKey, 
+use smr_model::{
     Definition, ListedVolume, NodeVolumes, ObjectKey, Reason, ReasonCode, ReplicaKey,
-    ReplicaVolumes, Spec, VolumeOrigin, VolumeScope, VolumeSearch, spec::ContainersSpec,
+    ReplicaVolumes, ServiceKey, Spec, VolumeOrigin, VolumeScope, VolumeSearch,
+    spec::ContainersSpec,
 };
 use smr_reconcile::{NamedVolume, Objects, has_per_node_volumes, named_volumes};
 use smr_state::Revision;
-
 
 /// Time a live node has to answer a search before its last list is used.
 const SEARCH_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
@@ -228,7 +228,8 @@ impl VolumeDirectory {
 
     /// Returns the node on which a replica has written to a volume.
     pub(crate) fn written_on(&self, writer: &ReplicaKey, volume: &str) -> Option<u64> {
-        let replicas = self.recorded.get(volume)?.get(&ServiceKey::new(&writer.group, &writer.name));
+        let replicas =
+            self.recorded.get(volume)?.get(&ServiceKey::new(&writer.group, &writer.name));
         replicas?.get(&writer.index).copied()
     }
 

@@ -23,8 +23,8 @@ mod planner;
 mod projects;
 mod removal;
 mod rollback;
-mod txn_part;
 mod stored;
+mod txn_part;
 
 pub use actor::Actor;
 pub use apply::{
@@ -54,7 +54,6 @@ pub use projects::{
 };
 pub use removal::Removal;
 pub use rollback::{PreparedRollback, RollbackPlan, RollbackScope, SelectedRollback};
-pub use txn_part::{MAX_PART_BYTES, OPS_PER_TXN, TxnPart};
 pub use stored::{
     ObjectSnapshot,
     history::{KEPT_GENERATIONS, summary},
@@ -66,3 +65,4 @@ pub use stored::{
     record::{DecryptedObject, Disclosure, StoredRecord, decrypt_json, to_value},
     replicas::{ReplicaRecords, ReplicaView, natural_order},
 };
+pub use txn_part::{MAX_PART_BYTES, OPS_PER_TXN, TxnPart};

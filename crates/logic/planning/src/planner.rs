@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use jiff::Timestamp;
 use secrecy::SecretSlice;
 use serde::de::DeserializeOwned;
-use smr_keyspace::{Key, MEMBERS, NODES, OBJECTS, RowKey, Table, decode};
+use smr_keyspace::{Key, MEMBERS, NODES, OBJECTS, Raw, RowKey, Table, decode};
 use smr_model::{Event, ObjectKey};
 use smr_state::{KeyValue, RangeOutcome, RangeQuery, Revision};
 
@@ -20,8 +20,8 @@ pub trait Rows: Sync {
     fn revision(&self) -> Revision;
 
     /// Returns one row.
-    fn get(&self, key: &str) -> Result<Option<KeyValue>, Error> {
-        Ok(self.range(RangeQuery::key(key))?.kvs.pop())
+    fn get(&self, key: &RowKey<Raw>) -> Result<Option<KeyValue>, Error> {
+        Ok(self.range(key.query())?.kvs.pop())
     }
 
     /// Returns all objects.
@@ -105,7 +105,7 @@ impl Planner<'_> {
     }
 
     pub(crate) fn raw_row<V>(&self, key: &RowKey<V>) -> Result<Option<KeyValue>, Error> {
-        self.rows.get(key)
+        self.rows.get(&key.raw())
     }
 
     pub(crate) fn has_row<V>(&self, key: &RowKey<V>) -> Result<bool, Error> {

@@ -136,7 +136,7 @@ fn shop() -> Map {
 fn an_apply_writes_only_what_has_changed_and_encrypts_variables() {
     let map = shop();
     assert_eq!(map.services(), [(1, "one".to_owned())]);
-    let row = map.get(&OBJECTS.path(web_key())).unwrap().unwrap().value;
+    let row = map.get(&OBJECTS.key(web_key())).unwrap().unwrap().value;
     let row = String::from_utf8(row).unwrap();
     assert!(row.contains("2retnuh") && !row.contains("hunter2"), "{row}");
 

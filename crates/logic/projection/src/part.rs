@@ -7,9 +7,8 @@ use std::{
 
 use smr_keyspace::{
     COPIES, HISTORY, HOLDS, JOB_RUNS, KEPT_FILES, LOCATIONS, OBJECTS, RESTARTS, RUNS,
-    
 };
-use smr_model::{ServiceKey, Kind, ReplicaKey};
+use smr_model::{Kind, ReplicaKey, ServiceKey};
 use smr_state::KeyRange;
 
 use crate::{

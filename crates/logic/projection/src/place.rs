@@ -8,7 +8,7 @@ use smr_keyspace::{
     PROJECTS, PULLED_IMAGES, RESTARTS, RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS,
     TROUBLES, TRUST, Table, VOLUME_DATA, VOLUMES, WorkerView, service_of, table_of,
 };
-use smr_model::{ServiceKey, Kind, ObjectKey, ReplicaKey};
+use smr_model::{Kind, ObjectKey, ReplicaKey, ServiceKey};
 
 /// The group and name of a `containers` object.
 pub(crate) type Service = Arc<ServiceKey>;

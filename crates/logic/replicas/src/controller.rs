@@ -6,7 +6,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STOPS, };
+use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STOPS};
 use smr_model::{
     Definition, Event, Kind, Mask, ObjectKey, REGISTRIES_GROUP, ReasonCode, ReplicaKey,
     ReplicaState, ReplicaStatus,

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STATUSES, STOPS, };
+use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STATUSES, STOPS};
 use smr_model::{
-    Definition, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, StartState,
-    Spec, StoppedReplicas,
+    Definition, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, Spec,
+    StartState, StoppedReplicas,
 };
 use smr_reconcile::{DependencyState, Hold, NodeFacts, Objects, Peer, Peers, RemoteStatus, is_job};
 use smr_state::KeyValue;

@@ -296,15 +296,26 @@ impl Hazards {
 
         for volume in spec.volumes.iter().filter(|it| is_database_storage(&spec.image, it)) {
             let mount_point = volume.mount_point.clone();
-            let message =
-                format!("two database servers on one `{mount_point}` would overwrite each other's data");
+            let message = format!(
+                "two database servers on one `{mount_point}` would overwrite each other's data"
+            );
 
             if spec.has_writers_on_one_node(volume) {
                 let hint = "keep one replica; for a cluster, write a service with its own volume for each member";
-                self.add(Cause::DatabaseWithReplicas { mount_point }, "spec.replicas", message, hint);
+                self.add(
+                    Cause::DatabaseWithReplicas { mount_point },
+                    "spec.replicas",
+                    message,
+                    hint,
+                );
             } else if starts_first {
                 let hint = "remove `order`, so that the old server stops first";
-                self.add(Cause::DatabaseStartsFirst { mount_point }, "spec.update.order", message, hint);
+                self.add(
+                    Cause::DatabaseStartsFirst { mount_point },
+                    "spec.update.order",
+                    message,
+                    hint,
+                );
             }
         }
     }

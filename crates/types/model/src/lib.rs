@@ -45,7 +45,6 @@ mod route_guards;
 mod route_label;
 mod routes;
 mod run;
-mod start_request;
 mod schedule;
 mod schema;
 mod service_addresses;
@@ -55,6 +54,7 @@ mod shape;
 mod socket_access;
 pub mod spec;
 mod spelling;
+mod start_request;
 mod status;
 mod stopped;
 pub mod stored_routes;
@@ -126,7 +126,6 @@ pub use run::{
     ContainerFile, Device, EngineSpec, FileDirectory, HealthCommand, HostOriginal, LogConfig,
     Mount, MountKind, NetworkAttachment, PortBinding, Protocol, RegistryAuth, SecretFile, Ulimit,
 };
-pub use start_request::{StartIntent, StartRequest, StartState, StartStatus, StopOptions, is_in_place_change};
 pub use schedule::{
     Copied, CopiedVolume, DataJob, DataTask, JobKey, JobProgress, JobRun, JobRunState, JobState,
     MoveTask, OWN_JOB, RestoreMode, Snapshot, Task,
@@ -141,6 +140,9 @@ pub use smr_values::{constraint, pattern};
 use smr_values::{mode, natural, quantity, suggest, text, visible};
 pub use socket_access::{
     SOCKET_LABEL, SWARM_SOCKET_LABEL, SocketAccess, SocketLabel, is_docker_socket,
+};
+pub use start_request::{
+    StartIntent, StartRequest, StartState, StartStatus, StopOptions, is_in_place_change,
 };
 pub use status::{
     EngineState, Event, ImageState, NodeStatus, PortMapping, ReplicaState, ReplicaStatus,

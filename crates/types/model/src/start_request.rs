@@ -122,7 +122,12 @@ impl StartState {
 
     /// Returns the state after a request.
     #[must_use]
-    pub fn after(&self, request: &StartRequest, is_manual: bool, status: Option<&StartStatus>) -> Self {
+    pub fn after(
+        &self,
+        request: &StartRequest,
+        is_manual: bool,
+        status: Option<&StartStatus>,
+    ) -> Self {
         let start = |stop| Self { starts: self.starts + 1, intent: StartIntent::Run, stop };
         let is_started =
             self.has_pending_start(is_manual, status) || status.is_some_and(StartStatus::is_active);

@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smr_model::{
-    ObjectKey, ProjectRelease, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaStatus, RolloutState,
-    Serving,
+    ObjectKey, ProjectRelease, ReleaseState, ReleaseStatus, ReplicaKey, ReplicaStatus,
+    RolloutState, Serving,
 };
 
 /// The release that a project has after an apply.

@@ -96,7 +96,7 @@ impl World {
         let Some(entry) = self.nodes.get(&id) else { return };
         let mut failure = None;
         for route in &entry.ingress.plan.routes {
-            let by_port = self.connect_to_port(entry, &route.object.1, client);
+            let by_port = self.connect_to_port(entry, &route.object.name, client);
             for connection in by_port.into_iter().chain(self.connect_to_route(entry, route, client))
             {
                 match self.outcome(&connection) {
@@ -162,7 +162,13 @@ impl World {
             }
             _ => (entry, Some(*address)),
         };
-        Some(Connection { object: &route.object.1, replica: Some(replica), entry, target, address })
+        Some(Connection {
+            object: &route.object.name,
+            replica: Some(replica),
+            entry,
+            target,
+            address,
+        })
     }
 
     fn node_with_number(&self, number: NodeNumber) -> &Node {

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use smr_model::spec::{ContainersSpec, Port};
+use smr_model::{
+    ServiceKey,
+    spec::{ContainersSpec, Port},
+};
 
 use super::{Expected, clients::Connection};
 use crate::{engine::Addresses, mirror::Object, time::Ms, world::World};
@@ -42,7 +45,7 @@ impl World {
         let is_unknown = |it: &Expected| address.is_none() && target.ingress.revision < it.revision;
         let is_port_removed = replica.is_none()
             && target.ingress.revision > entry.ingress.revision
-            && !target.ingress.plan.objects.iter().any(|(_, name)| name == object);
+            && !target.ingress.plan.objects.iter().any(|ServiceKey { name, .. }| name == object);
         // A port that the definition has dropped stays only while a replica serves it, so the entry
         // node learns of its end later than the target.
         let definition =

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use smr_keyspace::{Change, list_together};
+use smr_model::ServiceKey;
 use smr_placement::{AppliedObject, Controller, NODE_PREFIXES};
 use smr_state::{Command, Commit, KeyValue, MemoryView};
 
 use super::Leader;
-use crate::mirror::{Mirror, Object, };
+use crate::mirror::{Mirror, Object};
 
 /// How long a changed replica may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -167,7 +167,9 @@ impl World {
         is_late: bool,
     ) -> Result<Poll<Option<StartState>>, Failure> {
         if let Task::RestoreElsewhere { .. } = task {
-            return Ok(Poll::Ready(Some(StartState::Restoring(self.execution(Restore::of_copy())))));
+            return Ok(Poll::Ready(Some(StartState::Restoring(
+                self.execution(Restore::of_copy()),
+            ))));
         }
         let (state, kind) = if let Task::Restore { .. } = task {
             (

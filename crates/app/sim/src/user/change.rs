@@ -7,7 +7,7 @@ use smr_keyspace::{
 };
 use smr_model::{
     Availability, DEFAULT_PREFIX, Definition, GoDuration, Kind, Member, Meta, NodeRole,
-    NodeSettings, ObjectKey, ReplicaKey, RolloutState, StartState, Spec,
+    NodeSettings, ObjectKey, ReplicaKey, RolloutState, ServiceKey, Spec, StartState,
     spec::{
         ContainersSpec, FailureAction, Placement, Port, Probe, Strategy, UpdateOrder, UpdatePolicy,
         Volume, VolumeType,
@@ -278,7 +278,7 @@ impl Change {
             }
             Self::Rollout(name, to) => {
                 let (rollout, seen) =
-                    mirror.rollouts.get(&(GROUP.to_owned(), (*name).to_owned()))?;
+                    mirror.rollouts.get(&ServiceKey::new(GROUP, (*name).to_owned()))?;
                 let mut rollout = rollout.clone();
                 let from = rollout.state;
                 let may = match to {
@@ -361,7 +361,7 @@ fn apply(node: &Node, now: Ms, name: &str, spec: &ContainersSpec, why: StoreReas
     if generation > KEPT_GENERATIONS {
         // Keep every generation that is still assigned, however old.
         let assigned = node.mirror.assignments.iter().filter(|(it, _)| it.object() == key);
-        let rollout = node.mirror.rollouts.get(&(key.group.clone(), key.name.clone()));
+        let rollout = node.mirror.rollouts.get(&key.service());
         let unfinished = rollout.filter(|(it, _)| it.state != RolloutState::Completed);
         let in_use = assigned.map(|(_, (it, _))| it.generation);
         let in_use = in_use.chain(unfinished.map(|(it, _)| it.from));

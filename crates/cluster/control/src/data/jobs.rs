@@ -22,8 +22,10 @@ impl DataHandle<'_> {
     pub async fn jobs(self) -> Result<JobList, Error> {
         self.control.barrier().await?;
         let rows = self.control.scan(SCHEDULES.query())?.kvs;
-        let view =
-            |((smr_model::ServiceKey { group, name }, job), state, _)| JobView { key: JobKey { group, name, job }, state };
+        let view = |((smr_model::ServiceKey { group, name }, job), state, _)| JobView {
+            key: JobKey { group, name, job },
+            state,
+        };
         Ok(JobList { items: SCHEDULES.readable(&rows).map(view).collect() })
     }
 

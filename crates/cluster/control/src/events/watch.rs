@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::stream::StreamExt as _;
 use jiff::Timestamp;
-use smr_keyspace::{Change, EVENTS, HEALTH, OBJECTS, ROLLOUTS, STOPS, };
+use smr_keyspace::{Change, EVENTS, HEALTH, OBJECTS, ROLLOUTS, STOPS};
 use smr_model::{Kind, ObjectKey, ReplicaKey, ReplicaStatus};
 use smr_planning::{NodeStates, ReplicaRecords, StoredRecord};
 use smr_state::{EventKind, KeyValue, Revision};

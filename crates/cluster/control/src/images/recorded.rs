@@ -15,7 +15,7 @@ use smr_planning::{DecryptedObject, ReplicaView, Resolved, images};
 use smr_scheduler::platform_arch;
 use smr_wire::Warning;
 
-use crate::{Error, ImagesHandle, images::pushed::resolve_pushed, replicas::starts::is_kept};
+use crate::{Error, ImagesHandle, images::pushed::resolve_pushed};
 
 /// How long a restart waits for a node's list of images.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(10);
@@ -198,7 +198,7 @@ impl ImagesHandle<'_> {
             .objects()
             .object_at(key, stored.generation)
             .await?
-            .filter(|it| !is_kept(it));
+            .filter(|it| !it.is_kept());
         let (Some(registries), Some(current)) = (self.control.inner.registries.get(), current)
         else {
             return Ok(rebuilt);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use smr_keyspace::{Raw, RowKey};
 use smr_pki::{DataKey, SecretBytes, WebCertificate};
 use smr_planning::{
     CertificateFacts, Cipher, Error as PlanError, KnownNodes, ObjectSnapshot, Planner, Rows,
@@ -32,8 +33,8 @@ impl Rows for Control {
         self.revision()
     }
 
-    fn get(&self, key: &str) -> Result<Option<KeyValue>, PlanError> {
-        self.row_at(key).map_err(source)
+    fn get(&self, key: &RowKey<Raw>) -> Result<Option<KeyValue>, PlanError> {
+        self.raw_row(key).map_err(source)
     }
 
     fn objects(&self, _: &dyn Cipher) -> Result<ObjectSnapshot, PlanError> {

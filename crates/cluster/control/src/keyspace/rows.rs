@@ -29,12 +29,8 @@ impl Control {
 
     /// Returns a row with its revisions, without decoding it.
     pub fn raw_row<V>(&self, key: &RowKey<V>) -> Result<Option<KeyValue>, Error> {
-        self.row_at(key)
-    }
-
-    pub(super) fn row_at(&self, key: &str) -> Result<Option<KeyValue>, Error> {
         match self.pinned {
-            Some(_) => Ok(self.scan(RangeQuery::key(key))?.kvs.pop()),
+            Some(_) => Ok(self.scan(key.query())?.kvs.pop()),
             None => Ok(self.inner.store.get(key)?),
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use smr_keyspace::{SERVICE_ADDRESSES, decode};
-use smr_model::{ServiceKey, Definition, ServiceAddresses};
+use smr_model::{Definition, ServiceAddresses, ServiceKey};
 use smr_planning::Replacement;
 
 use crate::{Error, NetworkHandle};

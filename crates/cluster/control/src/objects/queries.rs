@@ -5,7 +5,7 @@ use smr_model::{Kind, Meta, ObjectKey, Owner};
 use smr_planning::{Actor, ObjectSnapshot, StoredRecord};
 use smr_wire::{DeleteResponse, Object, ObjectList, ObjectQuery};
 
-use crate::{Error, ObjectsHandle, Selector, objects::documents::Documents};
+use crate::{Error, ObjectsHandle, Selector, error::kind_parameter, objects::documents::Documents};
 
 impl ObjectsHandle<'_> {
     /// Returns the object whose container has this `engineName`, from the local copy.
@@ -113,15 +113,6 @@ impl ObjectsHandle<'_> {
         let done = self.propose_delete(keys, owner, actor).await?;
         Ok(done.response())
     }
-}
-
-pub(crate) fn kind_parameter(text: Option<&str>) -> Result<Option<Kind>, Error> {
-    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
-    text.parse().map(Some).map_err(|_| Error::Parameter {
-        name: "kind",
-        value: text.to_owned(),
-        allowed: format!("one of {}", Kind::ALL.map(Kind::as_str).join(", ")),
-    })
 }
 
 fn labels(record: &StoredRecord) -> std::collections::BTreeMap<String, String> {

@@ -7,10 +7,7 @@ use smr_planning::{Actor, Answers, ApplyRequest, DecryptedObject};
 use smr_state::Revision;
 use smr_wire::{ApplyAction, RestartResponse};
 
-use crate::{
-    Error, ReleasesHandle, images::resolve::ResolvePolicy, objects::documents::Documents,
-    replicas::starts::is_kept,
-};
+use crate::{Error, ReleasesHandle, images::resolve::ResolvePolicy, objects::documents::Documents};
 
 impl ReleasesHandle<'_> {
     /// Starts a generation that restarts the replicas of an object.
@@ -35,7 +32,7 @@ impl ReleasesHandle<'_> {
             let mut inputs =
                 stored.inputs.restarted(generation, |path| is_rolled_back || is_removed(path));
             // Another image would need another container.
-            if !is_kept(stored) {
+            if !stored.is_kept() {
                 inputs.learn(&resolved);
             }
 

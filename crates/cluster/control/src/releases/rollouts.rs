@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use smr_keyspace::ROLLOUTS;
-use smr_model::{ServiceKey, Kind, ObjectKey, Rollout, RolloutState};
+use smr_model::{Kind, ObjectKey, Rollout, RolloutState, ServiceKey};
 use smr_planning::{Actor, DecryptedObject, ReplicaView};
 use smr_state::Revision;
 use smr_wire::{RolloutAction, RolloutReplica, RolloutResponse, RolloutView};

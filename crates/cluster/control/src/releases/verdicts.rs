@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use smr_keyspace::{RELEASES, VERDICTS, };
+use smr_keyspace::{RELEASES, VERDICTS};
 use smr_model::{ObjectKey, ReleaseState, ReleaseStatus, ReplicaKey, Serving, Spec};
 use smr_planning::DecryptedObject;
 use smr_wire::{ReleaseOutcome, ServiceVerdict, VerdictList, VerdictRequest};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use smr_keyspace::ASSIGNMENTS;
-use smr_model::{ServiceKey, Assignment, ReplicaKey};
+use smr_model::{Assignment, ReplicaKey, ServiceKey};
 use smr_placement::{AssignmentBatch, ObjectTxn};
 use smr_state::Revision;
 

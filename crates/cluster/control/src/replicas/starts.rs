@@ -2,8 +2,8 @@
 
 use smr_keyspace::{ASSIGNMENTS, LOCATIONS, OBJECTS, RUNS, STATUSES, STOPS};
 use smr_model::{
-    Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, ReplicaVolumes,
-    StartIntent, StartRequest, StartState, Spec, StoppedReplicas, VolumeOrigin,
+    Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, ReplicaVolumes, Spec,
+    StartIntent, StartRequest, StartState, StoppedReplicas, VolumeOrigin,
     annotations::DOCKER_REQUEST, docker_names,
 };
 use smr_planning::{Actor, DecryptedObject};
@@ -252,9 +252,4 @@ fn mark_for_deletion(
 
 fn is_manual(object: &DecryptedObject) -> bool {
     matches!(&object.definition.spec, Spec::Containers(spec, _) if spec.manual_start)
-}
-
-/// Returns whether the object's replicas keep their containers.
-pub(crate) fn is_kept(object: &DecryptedObject) -> bool {
-    matches!(&object.definition.spec, Spec::Containers(spec, _) if spec.keep_container)
 }

@@ -6,7 +6,7 @@ use smr_planning::Actor;
 use smr_state::Op;
 use smr_wire::StopResponse;
 
-use crate::{Error, ReplicasHandle, replicas::starts::is_kept};
+use crate::{Error, ReplicasHandle};
 
 const MAX_MESSAGE_LEN: usize = 1024;
 
@@ -113,7 +113,7 @@ impl ReplicasHandle<'_> {
                 if !is_stopped && matches!(before, StoppedReplicas::Maintenance(_)) {
                     self.check_release_works(&key, self.control.decode(&object)?.generation)?;
                 }
-                if !is_stopped && self.control.decode(&object).is_ok_and(|object| is_kept(&object))
+                if !is_stopped && self.control.decode(&object).is_ok_and(|object| object.is_kept())
                 {
                     self.start_kept(tx, &replicas, &before)?;
                 }

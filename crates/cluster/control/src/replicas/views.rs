@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 
 use smr_keyspace::RESTARTS;
-use smr_model::{ServiceKey, Kind, ObjectKey, ReplicaKey, ReplicaStatus, StartRequest, Spec, StopOptions};
+use smr_model::{
+    Kind, ObjectKey, ReplicaKey, ReplicaStatus, ServiceKey, Spec, StartRequest, StopOptions,
+};
 use smr_planning::{Actor, ReplicaView};
 use smr_state::Revision;
 use smr_wire::{
     EventQuery, Image, ImageList, ReplicaDetail, ReplicaList, ReplicaQuery, RestartResponse,
 };
 
-use crate::{Error, ReplicasHandle, events::log::Filter, now, replicas::starts::is_kept};
+use crate::{Error, ReplicasHandle, events::log::Filter, now};
 
 /// Number of events shown with a replica.
 const MAX_EVENTS: usize = 20;
@@ -32,8 +34,7 @@ impl ReplicasHandle<'_> {
             self.replica_views(query.group.as_deref(), query.name.as_deref())?;
         let mut items: Vec<ReplicaStatus> = views.into_iter().map(|view| view.status).collect();
         self.complete(&mut items);
-        let objects: BTreeSet<_> =
-            items.iter().map(|it| it.key.service()).collect();
+        let objects: BTreeSet<_> = items.iter().map(|it| it.key.service()).collect();
         let addresses = self.control.network().service_addresses()?.into_iter();
         let addresses = addresses.filter(|(object, _)| objects.contains(object));
         let service_addresses = addresses
@@ -119,7 +120,7 @@ impl ReplicasHandle<'_> {
         let named = self.find_replica(group, name).await.ok().map(|status| status.key);
         let requested = || ObjectKey::new(Kind::Containers, group, name);
         let key = named.as_ref().map_or_else(requested, ReplicaKey::object);
-        let Some(object) = self.control.object(&key).await?.filter(is_kept) else {
+        let Some(object) = self.control.object(&key).await?.filter(|it| it.is_kept()) else {
             return Ok(None);
         };
         let all = || self.replicas_of(&key, &object.definition.spec);

@@ -9,6 +9,7 @@ use smr_control::{Control, Report};
 use smr_keyspace::{ASSIGNMENTS, NODE_SETTINGS, NODES, REMOVED, ROLLOUTS};
 use smr_model::{
     Assignment, Availability, Kind, ObjectKey, ReplicaKey, ReplicaStatus, Rollout, RolloutState,
+    ServiceKey,
 };
 use smr_state::{Op, Txn};
 use smr_wire::{
@@ -248,7 +249,9 @@ async fn a_repeatedly_disconnected_watcher_converges_to_the_current_state() {
         assert_eq!(page.replicas, replicas, "seed {seed}");
         let rollouts: BTreeMap<ObjectKey, Rollout> = rollouts
             .into_iter()
-            .map(|((group, name), (it, _))| (ObjectKey::new(Kind::Containers, group, name), it))
+            .map(|(ServiceKey { group, name }, (it, _))| {
+                (ObjectKey::new(Kind::Containers, group, name), it)
+            })
             .collect();
         assert_eq!(page.rollouts, rollouts, "seed {seed}");
         let nodes = nodes.into_iter().map(|node| (node.status.id, node)).collect();

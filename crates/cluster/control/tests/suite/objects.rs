@@ -502,7 +502,7 @@ async fn only_containers_that_run_get_a_virtual_address() {
     };
     let body = service(smr_model::DEFAULT_PREFIX, "own") + &service("other.io/v1", "foreign");
     it.objects().apply(&body, "a.yaml", false, &kim()).await.unwrap();
-    assert_eq!(it.keys(&SERVICE_ADDRESSES).unwrap(), [("g".to_owned(), "own".to_owned())]);
+    assert_eq!(it.keys(&SERVICE_ADDRESSES).unwrap(), [smr_model::ServiceKey::new("g", "own")]);
 }
 
 fn owned_by(

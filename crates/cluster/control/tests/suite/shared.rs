@@ -379,7 +379,7 @@ async fn a_batch_writes_only_entries_that_did_not_change_meanwhile() {
     batch.require(&other, 77);
     assert_eq!(batch.len(), 1502);
     let written = it.replicas().write_assignments(term(&it), batch).await.unwrap();
-    assert_eq!(written.conflicts, [("g".to_owned(), "zzz".to_owned())]);
+    assert_eq!(written.conflicts, [smr_model::ServiceKey::new("g", "zzz")]);
     assert!(written.revision > 0);
     let (_, known) = it.replicas().assignments().await.unwrap();
     assert_eq!(known.len(), 1501);
@@ -388,7 +388,7 @@ async fn a_batch_writes_only_entries_that_did_not_change_meanwhile() {
     let mut batch = AssignmentBatch::new();
     batch.put(&replica(1), &to(Some(2), 1), 0);
     let written = it.replicas().write_assignments(term(&it), batch).await.unwrap();
-    assert_eq!(written.conflicts, [("g".to_owned(), "web".to_owned())]);
+    assert_eq!(written.conflicts, [smr_model::ServiceKey::new("g", "web")]);
     assert_eq!(it.replicas().assignments().await.unwrap().1[&replica(1)].0.node, Some(1));
 }
 

@@ -2,8 +2,8 @@
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
-    ContainerEnd, ProblemSubject, ProjectRelease, ReleaseState, ReplicaState, ReplicaStatus, Rollout,
-    RolloutState, ServiceKey,
+    ContainerEnd, ProblemSubject, ProjectRelease, ReleaseState, ReplicaState, ReplicaStatus,
+    Rollout, RolloutState, ServiceKey,
 };
 
 use super::{ClusterView, Condition, Evaluation, argument};
@@ -13,7 +13,7 @@ const HANGING_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
 impl ClusterView {
     pub(super) fn evaluate_releases(&self, evaluation: &mut Evaluation, now: Timestamp) {
-        for ((group, name), (rollout, _)) in &self.rollouts {
+        for (ServiceKey { group, name }, (rollout, _)) in &self.rollouts {
             let service = ServiceKey::new(group, name);
             let condition = self.rollout_condition(&service, rollout);
             evaluation
@@ -34,7 +34,7 @@ impl ClusterView {
     }
 
     pub(super) fn rollout_of(&self, service: &ServiceKey) -> Option<&Rollout> {
-        let key = (service.group.clone(), service.name.clone());
+        let key = ServiceKey::new(&service.group, &service.name);
         self.rollouts.get(&key).map(|(rollout, _)| rollout)
     }
 
@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_step_hangs_only_after_ten_minutes_and_a_service_never() {
-        let release = ProjectRelease { steps: ["web-pre-1".to_owned()].into(), ..ProjectRelease::default() };
+        let release =
+            ProjectRelease { steps: ["web-pre-1".to_owned()].into(), ..ProjectRelease::default() };
         let is_hanging = |name: &str, minutes| {
             let status =
                 ReplicaStatus::new(ReplicaKey::new("shop", name, 1), "n", 1, Timestamp::UNIX_EPOCH);

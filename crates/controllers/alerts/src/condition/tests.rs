@@ -140,7 +140,7 @@ fn rollouts_paused_by_a_failure_alert_and_manually_paused_ones_do_not() {
         ("back", rollout(RolloutState::RolledBack, vec![1])),
         ("on", rollout(RolloutState::Updating, vec![1])),
     ];
-    let rollouts = rollouts.map(|(name, it)| (("shop".to_owned(), name.to_owned()), (it, 1)));
+    let rollouts = rollouts.map(|(name, it)| (smr_model::ServiceKey::new("shop", name), (it, 1)));
     let view = judged(rollouts.into());
     assert_eq!(objects(&view), ["rollout/shop/back rolled_back", "rollout/shop/by-itself paused"]);
 }
@@ -229,7 +229,8 @@ fn changing(state: RolloutState, generations: &[u64]) -> ClusterView {
         ..status(index, 1, ReplicaState::Backoff)
     };
     let failed = if state == RolloutState::Updating { Vec::new() } else { vec![1] };
-    let rollouts = [(("shop".to_owned(), "web".to_owned()), (rollout(state, failed), 1))].into();
+    let rollouts =
+        [(smr_model::ServiceKey::new("shop", "web"), (rollout(state, failed), 1))].into();
     ClusterView { replicas: (1..).zip(generations).map(crashing).collect(), ..judged(rollouts) }
 }
 

@@ -43,7 +43,7 @@ async fn a_project_is_applied_with_its_files() {
     assert_eq!(web.endpoint, None, "the default is kept beside the definition");
     let with_address: Vec<_> =
         it.control.network().service_addresses().unwrap().into_keys().collect();
-    assert_eq!(with_address, [("shop".to_owned(), "web".to_owned())]);
+    assert_eq!(with_address, [smr_model::ServiceKey::new("shop", "web")]);
     let text = async |name: &str, key: &str| match spec(Kind::Resource, name).await {
         Some(Spec::Resource(data)) => data.data.get(key).cloned().unwrap_or_default(),
         _ => String::new(),

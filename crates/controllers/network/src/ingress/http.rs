@@ -11,7 +11,7 @@ use smr_certificates::Served;
 use smr_config::AccessLog;
 use smr_ingress::{Plan, is_on_any};
 use smr_mesh::{HostPort, Transport};
-use smr_model::spec::RouteTls;
+use smr_model::{ServiceKey, spec::RouteTls};
 use smr_proxy::{Limits, Options, Outage, Proxy};
 use smr_wire::{NetworkPort, PortServer};
 use tokio::task::JoinSet;
@@ -120,13 +120,13 @@ impl HttpServer {
             } else if let Err(reason) = self.listen(port) {
                 if self.attempts.take_new_conflict(port) {
                     let objects: BTreeSet<_> = plan.routes.iter().map(|it| &it.object).collect();
-                    for (group, name) in objects {
+                    for ServiceKey { group, name } in objects {
                         status.add_conflict(group, name, &reason);
                     }
                 }
                 let monitored = plan.routes.iter().filter(|it| it.route.is_monitored());
                 let services: BTreeSet<_> =
-                    monitored.map(|it| format!("{}/{}", it.object.0, it.object.1)).collect();
+                    monitored.map(|it| format!("{}/{}", it.object.group, it.object.name)).collect();
                 if !services.is_empty() {
                     status.add_unserved_port(port, services, &reason);
                 }

@@ -7,7 +7,7 @@ use smr_control::Control;
 use smr_ingress::{Plan, RoutePlan};
 use smr_keyspace::OBJECTS;
 use smr_model::{
-    Kind, ObjectKey, Spec,
+    Kind, ObjectKey, ServiceKey, Spec,
     spec::{ObjectNameRef, RouteProtocol, RouteTls},
 };
 use smr_proxy::{
@@ -30,7 +30,7 @@ fn proxy_route(
     all: &Plan,
     credentials: impl FnOnce(&ObjectNameRef) -> Option<BasicAuth>,
 ) -> Route {
-    let RoutePlan { object: (group, name), route, backends } = plan;
+    let RoutePlan { object: ServiceKey { group, name }, route, backends } = plan;
     let auth = route.auth.as_ref().and_then(credentials);
     let routes = all.routes.iter().map(|it| &it.route);
     let server = route.auth_routes(routes).into_iter().max_by_key(|it| it.path.len());
@@ -153,7 +153,11 @@ mod tests {
         let auth = Some(ObjectNameRef { group: "shop".to_owned(), name: "staff".to_owned() });
         let route =
             smr_model::spec::Route { host: "shop.test".to_owned(), auth, ..Default::default() };
-        let plan = RoutePlan { object: ("shop".into(), "web".into()), route, backends: Vec::new() };
+        let plan = RoutePlan {
+            object: ServiceKey { group: "shop".into(), name: "web".into() },
+            route,
+            backends: Vec::new(),
+        };
         assert!(matches!(
             proxy_route(&plan, &Plan::default(), |_| None).target,
             Target::Unavailable(_)

@@ -225,7 +225,8 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
     if args.node.is_some() && args.into.is_none() {
         printer.note("note: files that the backup excludes are not copied from another node");
     }
-    let others = if args.into.is_none() { other_users(&client, replica).await? } else { String::new() };
+    let others =
+        if args.into.is_none() { other_users(&client, replica).await? } else { String::new() };
     if args.yes && !others.is_empty() {
         printer.note(format_args!("note: this replaces the data of {name}{others}"));
     }
@@ -234,8 +235,9 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
         let how = if args.online { "Load into" } else { "Stop, and replace the data of" };
         let ago = age(*time, Timestamp::now());
         let loss = if args.no_save { ", and lose the present data" } else { "" };
-        let question =
-            format!("{how} {name}{others} on {node}, with snapshot {id} from {time:.0} ({ago} ago){loss}?");
+        let question = format!(
+            "{how} {name}{others} on {node}, with snapshot {id} from {time:.0} ({ago} ago){loss}?"
+        );
         confirm(settings, &question)?;
     }
 
@@ -309,9 +311,9 @@ async fn other_users(client: &Client, replica: &ReplicaKey) -> Result<String, sm
     let (own, others): (Vec<_>, Vec<_>) =
         all.iter().partition(|it| it.group == replica.group && it.replica == name);
 
-    let shared = others.iter().filter(|it| {
-        own.iter().any(|own| (own.node_id, &own.source) == (it.node_id, &it.source))
-    });
+    let shared = others
+        .iter()
+        .filter(|it| own.iter().any(|own| (own.node_id, &own.source) == (it.node_id, &it.source)));
     let names: std::collections::BTreeSet<_> =
         shared.map(|it| format!(" and {}/{}", it.group, it.replica)).collect();
     Ok(names.into_iter().collect())

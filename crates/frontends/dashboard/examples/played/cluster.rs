@@ -15,9 +15,9 @@ use smr_model::{
     EngineState, Event, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, ReplicaState,
     ReplicaStatus,
 };
-use smr_wire::{LineKind, 
-    ApiError, Code, EventQuery, LinesQuery, LogLine, LogQuery, NodeView, StreamItem, WatchEvent,
-    WatchKind, WatchQuery, Watched,
+use smr_wire::{
+    ApiError, Code, EventQuery, LineKind, LinesQuery, LogLine, LogQuery, NodeView, StreamItem,
+    WatchEvent, WatchKind, WatchQuery, Watched,
 };
 use tokio::sync::broadcast;
 

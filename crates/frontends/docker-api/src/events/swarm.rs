@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use smr_control::{Control, DecryptedObject, RollbackCause};
 use smr_docker_spec::{event::Event, identity::docker_id};
-use smr_keyspace::{HEALTH, MEMBERS, NODE_SETTINGS, OBJECTS, ROLLOUTS, };
+use smr_keyspace::{HEALTH, MEMBERS, NODE_SETTINGS, OBJECTS, ROLLOUTS};
 use smr_model::{
     DEFAULT_PREFIX, Health, Kind, Member, NodeHealth, NodeRole, Rollout, Spec,
     docker_names::swarm_node_id,

@@ -6,12 +6,12 @@ use std::{
     net::Ipv4Addr,
 };
 
-use smr_model::ServiceKey;
 use proptest::prelude::*;
 use smr_mesh::{
-    Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, ServicePlan,
-    ServiceView, SubnetKey, allocate_addresses, choose_subnet, service_block,
+    Addresses, FormerAddresses, Lease, Leases, NetworkConfig, Pools, ServicePlan, ServiceView,
+    SubnetKey, allocate_addresses, choose_subnet, service_block,
 };
+use smr_model::ServiceKey;
 
 /// The stored state, including the addresses of removed services.
 struct Cluster {

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, OBJECTS, RUNS, STOPS};
 use smr_model::{
     DataJob, DataTask, GoDuration, JobKey, JobProgress, JobRun, JobState, Kind, OWN_JOB, ObjectKey,
-    ReplicaKey, StartIntent, Spec, Task, spec::ContainersSpec,
+    ReplicaKey, Spec, StartIntent, Task, spec::ContainersSpec,
 };
 use smr_state::Revision;
 

@@ -1,6 +1,8 @@
 //! Carries out a release: opens its gates, swaps orphans for their successors, and judges it.
 
-use smr_model::{ServiceKey, Gate, Kind, ObjectKey, Orphan, ProjectRelease, ReleaseState, ReleaseStatus};
+use smr_model::{
+    Gate, Kind, ObjectKey, Orphan, ProjectRelease, ReleaseState, ReleaseStatus, ServiceKey,
+};
 
 /// Why the new generation of a service does not start.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -148,11 +150,14 @@ impl Progress<'_> {
             return Some(GateState::Withdrawn(failure.clone()));
         }
         if !self.release.services.contains_key(name) {
-            return Some(GateState::Waiting("it left the project before it was released".to_owned()));
+            return Some(GateState::Waiting(
+                "it left the project before it was released".to_owned(),
+            ));
         }
 
         let steps = steps.filter(|_| gate.awaits_steps).cloned();
-        let previous_run = gate.awaits_previous_run.then(|| self.previous_run_state(name)).flatten();
+        let previous_run =
+            gate.awaits_previous_run.then(|| self.previous_run_state(name)).flatten();
         let dependencies = gate.after.iter().filter_map(|dependency| self.wait_for(dependency));
 
         dependencies.chain(steps).chain(previous_run).max()

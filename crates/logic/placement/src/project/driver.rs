@@ -3,19 +3,22 @@
 use std::collections::BTreeMap;
 
 use smr_keyspace::Row;
-use smr_model::{ServiceKey, 
-    Assignment, ObjectKey, Reason, ReasonCode, ProjectRelease, ReleaseState, ReplicaKey, ReplicaState,
-    Spec,
+use smr_model::{
+    Assignment, ObjectKey, ProjectRelease, Reason, ReasonCode, ReleaseState, ReplicaKey,
+    ReplicaState, ServiceKey, Spec,
 };
 use smr_state::Revision;
 
 use super::advance::{GateState, Progress, ServiceFacts};
-use crate::{
-    AssignmentBatch, Controller, GenerationCause,  controller::Scope, object::Object,
-};
+use crate::{AssignmentBatch, Controller, GenerationCause, controller::Scope, object::Object};
 
 impl Controller {
-    pub(crate) fn apply_release(&mut self, group: String, row: Row<ProjectRelease>, revision: Revision) {
+    pub(crate) fn apply_release(
+        &mut self,
+        group: String,
+        row: Row<ProjectRelease>,
+        revision: Revision,
+    ) {
         match row {
             Row::Present(release) => drop(self.releases.insert(group.clone(), (release, revision))),
             Row::Deleted => drop(self.releases.remove(&group)),
@@ -66,7 +69,9 @@ impl Controller {
         self.searching.remove(service);
         self.objects_creating_volumes.remove(service);
 
-        let (Some(gate_state), Some(object)) = (self.gate_state_of(service), self.objects.get(service)) else {
+        let (Some(gate_state), Some(object)) =
+            (self.gate_state_of(service), self.objects.get(service))
+        else {
             return;
         };
         let Some(current) = object.current() else { return };
@@ -87,7 +92,11 @@ impl Controller {
                 ..before.clone()
             };
             if after != *before {
-                batch.put(&ReplicaKey::new(&service.group, &service.name, *index), &after, *revision);
+                batch.put(
+                    &ReplicaKey::new(&service.group, &service.name, *index),
+                    &after,
+                    *revision,
+                );
             }
         }
     }
@@ -95,7 +104,8 @@ impl Controller {
     /// Recomputes which services their releases hold back, and marks those for which that changes.
     pub(crate) fn update_holds(&mut self) {
         for group in self.dirty_releases.clone() {
-            let gate_states = self.with_progress(&group, |progress| progress.gate_states()).unwrap_or_default();
+            let gate_states =
+                self.with_progress(&group, |progress| progress.gate_states()).unwrap_or_default();
             let mut before: BTreeMap<_, _> =
                 self.gate_states.extract_if(.., |_, (holder, _)| *holder == group).collect();
 
@@ -130,15 +140,12 @@ impl Controller {
         read: impl FnOnce(&Progress<'_>) -> T,
     ) -> Option<T> {
         let (release, _) = self.releases.get(group)?;
-        let facts = |group: &str, name: &str| {
-            self.facts(self.objects.get(&ServiceKey::new(group, name))?)
-        };
-        let claim = |name: &str, orphan: &ObjectKey| {
-            self.claim(&ServiceKey::new(group, name), orphan)
-        };
-        let relies_on = |name: &str, other: &ObjectKey| {
-            self.relies_on(&ServiceKey::new(group, name), other)
-        };
+        let facts =
+            |group: &str, name: &str| self.facts(self.objects.get(&ServiceKey::new(group, name))?);
+        let claim =
+            |name: &str, orphan: &ObjectKey| self.claim(&ServiceKey::new(group, name), orphan);
+        let relies_on =
+            |name: &str, other: &ObjectKey| self.relies_on(&ServiceKey::new(group, name), other);
         Some(read(&Progress {
             group,
             release,

@@ -163,7 +163,11 @@ fn rename_warning(orphan: &Orphan, change: &ProjectChange<'_>) -> Option<String>
 }
 
 /// Starts the record of a release with its services and steps.
-fn record_members(change: &ProjectChange<'_>, previous: &ProjectRelease, now: Timestamp) -> ProjectRelease {
+fn record_members(
+    change: &ProjectChange<'_>,
+    previous: &ProjectRelease,
+    now: Timestamp,
+) -> ProjectRelease {
     let mut release = ProjectRelease {
         number: previous.number + 1,
         time: now,

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use smr_model::{ServiceKey, 
+use smr_model::{
     Assignment, Definition, ObjectKey, Orphan, ReasonCode, ReleaseState, ReleaseStatus,
-    ReplicaState,
+    ReplicaState, ServiceKey,
 };
 
 use super::{
@@ -17,7 +17,7 @@ use super::{
     plan::{collide, spec},
 };
 use crate::{
-    Controller, GenerationCause, 
+    Controller, GenerationCause,
     controller::Scope,
     object::{CurrentGeneration, Object},
     rollout::after,
@@ -29,7 +29,10 @@ impl Controller {
     }
 
     /// Returns the orphans that have stopped for a service.
-    fn displaced_by(&self, ServiceKey { group, name }: &ServiceKey) -> impl Iterator<Item = &Orphan> {
+    fn displaced_by(
+        &self,
+        ServiceKey { group, name }: &ServiceKey,
+    ) -> impl Iterator<Item = &Orphan> {
         let orphans = self.releases.get(group).into_iter().flat_map(|(it, _)| &it.orphans);
         orphans.filter(move |orphan| orphan.is_displaced && orphan.successors.contains(name))
     }

@@ -30,9 +30,9 @@ use crate::{
         impact::{LookupChange, LookupImpact},
         retention::Referenced,
     },
-    txn_part::merge_linked,
     stored::{inputs::Versions, record::unmask},
     to_value,
+    txn_part::merge_linked,
 };
 
 /// Maximum attempts for a request that conflicts with concurrent writes. Applies and deletes do not

@@ -108,7 +108,11 @@ impl Planner<'_> {
 }
 
 /// Returns the source of `wanted` that takes the place of `data`, if `stored` still used that.
-fn replacement(data: &LocatedVolume, stored: &ContainersSpec, wanted: &ContainersSpec) -> Option<String> {
+fn replacement(
+    data: &LocatedVolume,
+    stored: &ContainersSpec,
+    wanted: &ContainersSpec,
+) -> Option<String> {
     let is_there = |it: &&Volume| is_same_path(&it.mount_point, &data.mount_point);
     let has_data = |it: &Volume| {
         let is_original = !it.host_path.is_empty() && is_same_path(&it.host_path, &data.source);

@@ -203,7 +203,11 @@ fn member<'a>(
 }
 
 /// Stores a release, and moves the previous one to the history.
-fn release_part(group: &str, release: &ProjectRelease, previous: Option<&ProjectRelease>) -> TxnPart {
+fn release_part(
+    group: &str,
+    release: &ProjectRelease,
+    previous: Option<&ProjectRelease>,
+) -> TxnPart {
     let mut part = TxnPart::unconditional(RELEASES.key(group).put(release));
 
     if let Some(previous) = previous {

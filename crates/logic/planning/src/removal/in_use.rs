@@ -48,8 +48,7 @@ impl Planner<'_> {
                 } else {
                     &live[..]
                 };
-                if needed.iter().any(|it| uses(&it.definition, wanted, &volumes))
-                {
+                if needed.iter().any(|it| uses(&it.definition, wanted, &volumes)) {
                     users.push(key.clone());
                 }
             }
@@ -132,12 +131,7 @@ fn uses(definition: &Definition, wanted: &ObjectKey, volumes: &VolumeNames) -> b
     })
 }
 
-fn mounts(
-    spec: &ContainersSpec,
-    group: &str,
-    wanted: &ObjectKey,
-    volumes: &VolumeNames,
-) -> bool {
+fn mounts(spec: &ContainersSpec, group: &str, wanted: &ObjectKey, volumes: &VolumeNames) -> bool {
     spec.volumes.iter().filter(|volume| volume.kind == VolumeType::Volume).any(|volume| {
         let bare = volume.name.strip_prefix(&format!("{group}-")).unwrap_or(&volume.name);
         let object = [volume.name.as_str(), bare]

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use smr_keyspace::{STOPS, };
+use smr_keyspace::STOPS;
 use smr_model::{
     Health, ObjectKey, Reason, ReasonCode, ReplicaKey, ReplicaStatus, StoppedReplicas,
 };

@@ -127,6 +127,11 @@ impl DecryptedObject {
         self.definition.key()
     }
 
+    /// Returns whether the object's replicas keep their containers.
+    pub fn is_kept(&self) -> bool {
+        matches!(&self.definition.spec, smr_model::Spec::Containers(spec, _) if spec.keep_container)
+    }
+
     /// Returns the revision at which this generation began. Assignments are compared with it,
     /// because encrypting a record changes its revision but not its generation.
     pub fn generation_revision(&self) -> Revision {

@@ -15,6 +15,6 @@ mod options;
 mod ports;
 mod properties;
 mod routes;
-mod start_state;
 mod samples;
 mod schedule;
+mod start_state;

@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use smr_model::{
-    ReplicaKey, ReplicaState, ReplicaStatus, StartIntent, StartRequest, StartState, StartStatus,
-    SourceName, StopOptions, is_in_place_change, parse,
+    ReplicaKey, ReplicaState, ReplicaStatus, SourceName, StartIntent, StartRequest, StartState,
+    StartStatus, StopOptions, is_in_place_change, parse,
 };
 
 fn handled(starts: u64, is_up: bool) -> StartStatus {

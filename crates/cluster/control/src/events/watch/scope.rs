@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use smr_keyspace::{ASSIGNMENTS, HEALTH, OBJECTS, ROLLOUTS, STATUSES, STOPS, own_range, spanning};
-use smr_model::{ServiceKey, Kind, ObjectKey};
+use smr_model::{Kind, ObjectKey, ServiceKey};
 use smr_state::KeyRange;
 use smr_wire::{WatchQuery, Watched};
 
-use crate::{Error, objects::queries::kind_parameter};
+use crate::{Error, error::kind_parameter};
 
 /// The resources that a watch reports.
 #[derive(Debug, Clone)]
@@ -86,7 +86,8 @@ impl Scope {
 
     /// Returns the object of a rollout key, if it is in scope.
     pub(crate) fn rollout(&self, path: &str) -> Option<ObjectKey> {
-        let ServiceKey { group, name } = ROLLOUTS.parse(path).filter(|_| self.includes(Watched::Rollouts))?;
+        let ServiceKey { group, name } =
+            ROLLOUTS.parse(path).filter(|_| self.includes(Watched::Rollouts))?;
         self.has_group(&group).then(|| ObjectKey::new(Kind::Containers, group, name))
     }
 
