@@ -139,7 +139,9 @@ impl ReplicaStatus {
     /// Exit code 0 is the success of a job, but a server that ends leaves its clients without an answer.
     /// The containers of `docker run` end whenever their user likes.
     fn completion(&self) -> Serving {
-        let is_server = !self.ports.is_empty() || !self.route_ports.is_empty();
+        // A migration often inherits `expose` from its service, so only what is published counts.
+        let is_server =
+            self.ports.iter().any(|port| !port.host.is_empty()) || !self.route_ports.is_empty();
         if !is_server || self.run.is_some() || self.exit_code != Some(0) {
             return Serving::Finished;
         }
@@ -226,6 +228,18 @@ mod tests {
         assert_eq!(status.serving_state_expiry(START), Some(recovered_at));
         assert_eq!(status.serving_state(recovered_at), Serving::Yes);
         assert_eq!(status.serving_state_expiry(recovered_at), None);
+    }
+
+    #[test]
+    fn a_completed_replica_is_a_job_unless_it_publishes_a_port() {
+        let ended = |host: &str| {
+            let port = crate::PortMapping { container: "80".into(), host: host.into(), mode: None };
+            let (state, ports) = (ReplicaState::Completed, vec![port]);
+            ReplicaStatus { state, ports, exit_code: Some(0), ..running() }.serving_state(START)
+        };
+
+        assert_eq!(ended(""), Serving::Finished);
+        assert!(matches!(ended("8080"), Serving::Impaired { .. }));
     }
 
     #[test]
