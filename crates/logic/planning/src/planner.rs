@@ -135,7 +135,7 @@ impl Planner<'_> {
     ) -> Result<BTreeMap<K::Parsed, V>, Error> {
         let mut rows = BTreeMap::new();
         for kv in &self.scan(table.query())?.kvs {
-            if let Some(key) = table.parse(&kv.key) {
+            if let Some(key) = table.key_of(kv) {
                 rows.insert(key, decode(kv)?);
             }
         }
