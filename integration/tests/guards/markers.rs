@@ -151,7 +151,7 @@ fn no_marker_reaches_a_viewer_the_log_or_the_store() {
         ),
         ("exec -e B=MARK-exec run true MARK-exec-argument", 0),
         ("commit run committed:1", 0),
-        ("run -d --name of-image committed:1", 0),
+        ("run -d --name of-image --health-interval 1s committed:1", 0),
         ("run -d --name refused busybox MARK-refused", 127),
         (
             "service create -d --name s --no-resolve-image --log-driver local --log-opt tag=MARK-service-log -e A=MARK-service busybox MARK-task",

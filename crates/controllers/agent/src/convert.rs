@@ -23,6 +23,11 @@ pub(crate) fn observed_container(container: &Container) -> ObservedContainer {
     }
 }
 
+/// Returns the command of a container's health check, also if that is the image's.
+pub(crate) fn health_command(container: &Container) -> Vec<String> {
+    container.health_check.as_ref().map(|check| check.command.clone()).unwrap_or_default()
+}
+
 /// Returns what only the status needs to know about a container.
 pub(crate) fn container_details(container: &Container) -> ContainerDetails {
     ContainerDetails {
@@ -31,6 +36,10 @@ pub(crate) fn container_details(container: &Container) -> ContainerDetails {
         health_output: match container.health {
             Health::Unhealthy => container.health_output.clone(),
             _ => String::new(),
+        },
+        health_command: match container.health {
+            Health::Unhealthy => health_command(container),
+            _ => Vec::new(),
         },
         ports: container.ports.clone(),
         entrypoint: container.entrypoint.clone(),

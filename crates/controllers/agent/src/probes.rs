@@ -39,7 +39,7 @@ enum ProbeError {
     /// The engine's health check has not passed yet.
     Starting(Box<Container>),
     /// The engine's health check is failing, with this output.
-    Unhealthy(String),
+    Unhealthy { output: String, command: Vec<String> },
     /// The engine runs no health check for the container.
     NoHealthcheck,
     /// The container has exited, or the engine is unreachable.
@@ -131,8 +131,9 @@ pub(crate) async fn readiness(
                     retry_at = Instant::now() + delay;
                     delay = delay.mul_f64(1.5).min(MAX_RETRY_DELAY);
                 }
-                Err(ProbeError::Unhealthy(output)) => {
-                    last_error = smr_reconcile::describe_failed_check(&output, &replica.mask);
+                Err(ProbeError::Unhealthy { output, command }) => {
+                    last_error =
+                        smr_reconcile::describe_failed_check(&output, &command, &replica.mask);
                     // With an explicit timeout, keep waiting for a recovery instead.
                     if probe.timeout == Duration::MAX {
                         let kind = if has_healthcheck_liveness {
@@ -206,7 +207,7 @@ pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[P
             // The engine starts its check over when it restarts.
             Err(ProbeError::Starting(_)) => {}
             Err(ProbeError::ContainerGone(problem)) => return Outcome::Failed(problem),
-            Err(ProbeError::Unhealthy(_)) => {
+            Err(ProbeError::Unhealthy { .. }) => {
                 let why = "the engine reports the container as unhealthy".to_owned();
                 return failed(engine, ReasonCode::LivenessFailed, "liveness", probe, why).await;
             }
@@ -295,7 +296,10 @@ async fn health(engine: &dyn ContainerEngine, id: &str) -> Result<(), ProbeError
     match container.health {
         Health::Healthy => Ok(()),
         Health::Starting => Err(ProbeError::Starting(Box::new(container))),
-        Health::Unhealthy => Err(ProbeError::Unhealthy(container.health_output)),
+        Health::Unhealthy => {
+            let command = crate::convert::health_command(&container);
+            Err(ProbeError::Unhealthy { output: container.health_output, command })
+        }
         Health::None => Err(ProbeError::NoHealthcheck),
     }
 }

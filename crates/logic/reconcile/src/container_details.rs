@@ -13,6 +13,8 @@ pub struct ContainerDetails {
     pub health: &'static str,
     /// The output of that check, if it has failed. It may contain secrets.
     pub health_output: String,
+    /// The command of that check, if it has failed. It may contain secrets.
+    pub health_command: Vec<String>,
     /// Its exposed ports.
     pub ports: Vec<PublishedPort>,
     /// Its entrypoint, if known. It may contain secrets.

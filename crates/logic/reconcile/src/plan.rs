@@ -522,7 +522,11 @@ impl Planner<'_> {
 
         let failure = match main.details.health_output.trim() {
             "" => "its health check fails".to_owned(),
-            output => crate::describe_failed_check(output, &target.rendered.mask),
+            output => crate::describe_failed_check(
+                output,
+                &main.details.health_command,
+                &target.rendered.mask,
+            ),
         };
         let message = format!("{failure}; it gets no new clients while another replica is healthy");
         Some(Reason::new(ReasonCode::Unhealthy, message))

@@ -14,6 +14,7 @@ use smr_model::{
     spec::{self, ContainersSpec, HttpMethod, PullPolicy, RestartPolicy, VolumeSpec, VolumeType},
 };
 
+pub(crate) use self::confidential::is_program_path;
 use crate::{
     objects::Objects,
     variables::{Scope, replica_variables},

@@ -80,7 +80,7 @@ fn container(at: &str, spec: &EngineSpec, mask: &mut Mask) {
 
 /// A misspelled program is the most common reason why a container does not start, so its path stays
 /// readable. A whole command line in one word, or a token, does not pass as a path.
-fn is_program_path(word: &str) -> bool {
+pub(crate) fn is_program_path(word: &str) -> bool {
     let is_plain = |it: u8| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'/' | b'.' | b'_' | b'-');
     (word.starts_with('/') || word.starts_with("./")) && word.bytes().all(is_plain)
 }
