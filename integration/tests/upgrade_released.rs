@@ -259,8 +259,8 @@ fn the_release_and_the_current_binary_refuse_each_other(release: &str) {
     assert!(refused.code != 0 && refused.stderr.contains(REFUSAL), "{refused:?}");
 
     cluster.node(3).spawn().unwrap();
-    wait("the refusal in the log of the old node", LIMIT, || {
-        let log = cluster[3].log();
+    wait("the refusal in the log of a current node", LIMIT, || {
+        let log = cluster[1].log() + &cluster[2].log();
         if log.contains(&format!("node `n3` {REFUSAL}")) { Ok(()) } else { Err(log) }
     })
     .unwrap();

@@ -132,6 +132,8 @@ struct Shared {
     worker_rates: rate::Rates,
     /// Cancellation tokens that close all connections of a node, by node ID.
     nodes: Mutex<BTreeMap<u64, CancellationToken>>,
+    /// The nodes that the log has named as too old.
+    too_old: Mutex<std::collections::BTreeSet<u64>>,
 }
 
 impl Listener {
@@ -155,6 +157,7 @@ impl Listener {
             bulk_runtime,
             worker_rates: rate::Rates::default(),
             nodes: Mutex::default(),
+            too_old: Mutex::default(),
         });
         let connections = Arc::clone(&shared);
         let serve = move |connection| connection::serve(connection, Arc::clone(&connections));

@@ -180,8 +180,14 @@ fn require_level(shared: &Shared, caller: &Caller, sent: u32) -> Result<(), Refu
     let level = if sent == 0 { shared.service.stored_level(caller.id) } else { Some(sent) };
     let Some(level) = level else { return Ok(()) };
 
-    require_supported(ProgramAge::Level(level), || format!("node `{}`", caller.identity.name))
-        .map_err(|error| Refused(Refusal::Protocol, error.to_string()))
+    let who = || format!("node `{}`", caller.identity.name);
+    let Err(error) = require_supported(ProgramAge::Level(level), who) else { return Ok(()) };
+
+    // Those releases report any refusal as a missing leader, so only this log can name the cause.
+    if shared.too_old.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert(caller.id) {
+        tracing::error!("{error}");
+    }
+    Err(Refused(Refusal::Protocol, error.to_string()))
 }
 
 /// Rejects a caller that is not a member.
