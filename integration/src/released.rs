@@ -79,7 +79,7 @@ impl Cluster<'_> {
     /// Upgrades all nodes in one step, as the upgrade notes describe it for older releases.
     pub fn upgrade_at_once(&mut self) -> Result<()> {
         let numbers: Vec<u32> = (1..=self.nodes().len() as u32).collect();
-        self[1].ok(&["cluster", "settings", "down_after=10m"])?;
+        self[1].ok(&["--context", "n1", "cluster", "settings", "down_after=10m"])?;
 
         for &number in &numbers {
             self.node(number).stop()?;
@@ -91,6 +91,6 @@ impl Cluster<'_> {
         numbers.iter().try_for_each(|&number| self.node(number).wait_ready())?;
         self.wait_ready()?;
 
-        self[1].ok(&["cluster", "settings", "down_after=default"]).map(drop)
+        self[1].ok(&["--context", "n1", "cluster", "settings", "down_after=default"]).map(drop)
     }
 }
