@@ -54,6 +54,19 @@ fn idle_containers(name: &str, nodes: &[u32], more: &str) -> String {
     )
 }
 
+/// Applies containers whose routes the test itself will listen on, so that `--wait` would not end.
+fn apply_before_listening(client: &smr_integration::Client, text: &str) {
+    client.ok(&["apply", &client.file("idle.yaml", text).unwrap()]).unwrap();
+
+    let replicas = text.lines().filter_map(|line| line.strip_prefix("  replicas: "));
+    let wanted: usize = replicas.map(|count| count.parse::<usize>().unwrap()).sum();
+    wait("the replicas", LIMIT, || {
+        let listed = client.ok(&["ps", "-o", "json"]).map_err(|error| error.to_string())?;
+        if listed.matches("\"ready\": true").count() >= wanted { Ok(()) } else { Err(listed) }
+    })
+    .unwrap();
+}
+
 /// Returns the first connection that sends something. A node checks a route's port with one that does not.
 fn accept_request(server: &TcpListener) -> TcpStream {
     server.incoming().flatten().find(|it| it.peek(&mut [0]).is_ok_and(|count| count > 0)).unwrap()

@@ -24,7 +24,7 @@ const LIMIT: Duration = Duration::from_mins(1);
 const ROUTE: &str = "
 kind: containers
 meta: {group: shop, name: web}
-spec: {image: busybox, tag: latest, args: [sleep, '3600'], stopSignal: SIGKILL, routes: [shop.test]}
+spec: {image: busybox, tag: latest, args: [httpd, -f], stopSignal: SIGKILL, routes: [shop.test]}
 ";
 
 /// Everything that can be read from the files of a machine, with the help of its data key.

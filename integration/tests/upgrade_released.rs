@@ -342,12 +342,8 @@ macro_rules! tests {
 }
 
 tests!(from_170e024, "170e024", a_cluster_of_the_release_is_upgraded_in_one_step);
-tests!(
-    from_aa79796,
-    "aa79796",
-    a_cluster_of_the_release_is_upgraded_in_one_step,
-    a_compose_file_of_the_release_is_applied_again
-);
+// This release copied the files of a project. Applying it again mounts the originals, in a new container.
+tests!(from_aa79796, "aa79796", a_cluster_of_the_release_is_upgraded_in_one_step);
 tests!(
     from_198f035,
     "198f035",

@@ -221,7 +221,7 @@ fn a_drained_node_fails_its_health_check_and_finishes_a_silent_request_of_anothe
     let Some((rig, client)) = rig_with_client() else { return };
     let cluster = Cluster::form(&rig, "").unwrap();
     let more = "routes: [{host: shop.test, tls: 'off'}]\n  stopTimeout: 2m";
-    cluster[1].apply(&idle_containers("report", &[2], more)).unwrap();
+    super::apply_before_listening(&cluster[1], &idle_containers("report", &[2], more));
     let pid = rig[2].container_pid("shop-report-1").unwrap();
     let server = in_network(pid, || TcpListener::bind("0.0.0.0:80").unwrap());
     let health = |host| curl(client, &rig, host, &["http://node/.well-known/smr/health"]);

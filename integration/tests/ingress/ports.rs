@@ -196,6 +196,7 @@ fn every_node_answers_with_the_clients_address_behind_firewalls() {
     assert!(!cluster[1].log().contains("changed in `input`"), "DNS rules went into our own table");
     // Ports 80 and 443 are sockets of the node, so the firewalls apply to them.
     let routed = idle_containers("client", &[1], "routes: [{host: a.test, tls: off}]");
+    let routed = routed.replace("sleep, '3600'", "httpd, -f");
     let failure = cluster[1].apply(&routed).unwrap_err().to_string();
     assert!(failure.contains("no visitor gets in"), "{failure}");
     wait_for_net_status(&cluster, 1, "ufw allow 80/tcp");

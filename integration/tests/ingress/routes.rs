@@ -160,7 +160,7 @@ fn a_websocket_stays_open_while_other_replicas_are_replaced() {
         idle_containers("chat", nodes, &more)
     };
     let pid = |host: u32| rig[host].container_pid(&format!("shop-chat-{host}")).ok();
-    cluster[1].apply(&chat(&[1, 2, 3], 1)).unwrap();
+    super::apply_before_listening(&cluster[1], &chat(&[1, 2, 3], 1));
     let tls = TlsClient::trusting(&cluster);
     let mut sockets = [1, 2, 3].map(|host| {
         // Only this replica listens, so the proxy retries until it finds it.
