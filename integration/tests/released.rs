@@ -181,7 +181,11 @@ fn the_feature_level_was_raised_after_the_previous_release() {
 #[test]
 fn the_metrics_of_the_previous_release_are_still_there() {
     let Some(clock) = Clock::at(PREVIOUS.time) else { return };
-    promises::metrics(&opened(PREVIOUS, clock));
+    let node = opened(PREVIOUS, clock);
+
+    // The metrics of requests exist only after the first one.
+    node.ok("list");
+    promises::metrics(&node);
 }
 
 /// Generates the tests for each release.
