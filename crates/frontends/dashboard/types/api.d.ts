@@ -23,6 +23,7 @@ declare namespace Api {
     noted: string;
     object: string;
     reason?: string;
+    recovering?: boolean;
     removed?: boolean;
     replicas?: Array<ReplicaKey>;
     services?: Array<string>;
@@ -36,6 +37,7 @@ declare namespace Api {
     message: string;
     ok: boolean;
     receiver: string;
+    text?: string;
     type: string;
   }
   interface AlertList {
@@ -131,6 +133,10 @@ declare namespace Api {
     checked?: string | null;
     last?: string | null;
   }
+  interface BrokenReplica {
+    key: ReplicaKey;
+    reason: Reason;
+  }
   interface BuildList {
     items?: Array<BuiltImage>;
   }
@@ -172,6 +178,11 @@ declare namespace Api {
     request?: string;
   }
   type CertificateSource = "acme" | "internal" | "certkey";
+  interface ClosedRoutePort {
+    isTls: boolean;
+    message: string;
+    node: string;
+  }
   interface ClusterSettings {
     downAfterMillis?: number | null;
     movesPerMinute?: number;
@@ -1170,6 +1181,7 @@ declare namespace Api {
     routePorts?: Record<string, number>;
     run?: RunStatus | null;
     serving?: Record<string, string>;
+    servingState?: Serving | null;
     servingV6?: Record<string, string>;
     since: string;
     specHash?: string;
@@ -1298,6 +1310,11 @@ declare namespace Api {
     revision: number;
     stale?: boolean;
   }
+  interface RoutePortCheck {
+    admitsHttp?: boolean;
+    admitsHttps?: boolean;
+    closed?: Array<ClosedRoutePort>;
+  }
   type RouteProtocol = "h2c" | "https";
   interface RouteRenewal {
     host: string;
@@ -1335,12 +1352,14 @@ declare namespace Api {
   }
   type Secret = string;
   interface ServiceVerdict {
+    broken?: any | null;
     key: ObjectKey;
     monitorMillis?: number | null;
     restarts?: number;
     rollout?: RolloutState | null;
     status: ReleaseStatus;
   }
+  type Serving = { state: "starting" } | { reason: Reason; state: "retrying" } | { state: "yes" } | { reason: Reason; state: "impaired" } | { reason: Reason; state: "failed" } | { state: "finished" } | { state: "stopped" } | { state: "unknown" };
   type Severity = "error" | "warning";
   interface SilentNode {
     message: string;
