@@ -197,7 +197,7 @@ fn a_waiting_apply_reports_what_stopped_its_rollout() {
         "POST /api/v1/verdicts" => ok(&json!({ "revision": 9, "items": [{
             "key": key, "rollout": "paused", "status": { "state": "failed", "message": "1 replica failed" },
         }] })),
-        "GET /api/v1/watch" => stream(&[json!({ "kind": "synced", "revision": 9 })]),
+        "GET /api/v1/watch" => stream(&[json!({ "watch": { "kind": "synced", "revision": 9 } })]),
         _ => error(404, "not_found", &request.line),
     });
     let ran = place.run(&["smrctl", "apply", "web.yaml", "--wait"]);
