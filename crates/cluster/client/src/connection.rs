@@ -90,7 +90,7 @@ impl Client {
     }
 
     /// Like [`new`](Self::new), but turns to one of the `others` when its node accepts no connection.
-    /// `on_switch` is told both URLs. It [checks the node's version](Self::with_version_check).
+    /// `on_switch` receives both URLs. It [checks the node's version](Self::with_version_check).
     ///
     /// # Errors
     /// As for [`new`](Self::new).

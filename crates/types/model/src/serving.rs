@@ -17,7 +17,7 @@ const CRASHES_TO_IMPAIR: u32 = 4;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum Serving {
-    /// It is on its way, or waits for something: a node, a dependency, its health check or its port.
+    /// It is starting, or waits for something: a node, a dependency, its health check or its port.
     Starting,
     /// Its last attempts have failed, and it has yet to show that the next one works.
     Retrying {

@@ -166,7 +166,7 @@ impl ServiceVerdict {
         Self { key, status, rollout: None, monitor_millis: None, restarts: 0, broken: None }
     }
 
-    /// Adds whether the replicas work now. The wait goes on while one has yet to show that.
+    /// Adds whether the replicas work now. The wait continues while one is still starting.
     pub fn add_present_state<'a>(
         &mut self,
         replicas: impl IntoIterator<Item = &'a ReplicaStatus>,

@@ -231,7 +231,7 @@ fn recovery_time(status: &ReplicaStatus, now: Timestamp) -> Option<Timestamp> {
     started.checked_add(period).ok().filter(|time| *time > now)
 }
 
-/// Puts into words why a replica does not work, unless it is merely on its way.
+/// Describes why a replica does not work, unless it is only starting.
 fn condition(status: &ReplicaStatus, now: Timestamp) -> Option<Condition> {
     let of_start = || {
         state_condition(status)

@@ -154,7 +154,7 @@ impl Feeds {
         let view = View::new(worker, &self.catalog, &keyspace)?;
         let (buckets, puts) = view.difference(&self.catalog, digests);
 
-        // A drain that waited for the previous feed goes on waiting for this one.
+        // A drain that waited for the previous feed keeps waiting for this one.
         self.departed.remove(&worker);
         let departed = self.workers.departed().get(&worker).copied();
         let previous = self.workers.lock().get(&worker).map(|it| it.status_revision);

@@ -1,7 +1,7 @@
 //! The health check of the image of a container that is ready without it.
 //!
 //! A first container gets clients and dependents at once, because many images have a check that never
-//! passes in a given setup. Whoever waits for the release must still learn the result, so the status says
+//! passes in a given setup. A wait for the release still needs the result, so the status says
 //! that it is outstanding.
 
 use std::sync::Arc;
