@@ -121,6 +121,10 @@ impl Missing {
 pub trait DrainBarrier: Send + Sync {
     /// Waits, for a limited time, until no client uses the container any more.
     async fn drained(&self, withdrawn: Withdrawn) -> Drained;
+
+    /// Waits until this node's DNS answers from that version of the
+    /// [`LocalEndpoints`](smr_endpoints::LocalEndpoints), or a later one.
+    async fn resolves(&self, version: u64);
 }
 
 /// A pending drain that a stop must wait for.

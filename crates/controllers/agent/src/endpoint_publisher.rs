@@ -51,6 +51,7 @@ impl EndpointPublisher {
             if !status.addresses.is_empty() {
                 endpoints.containers.insert(key.clone(), vec![status.addresses.clone()]);
             }
+            endpoints.unready.extend(unready_addresses(status).map(|it| (key.clone(), it.clone())));
         }
         let (endpoints, _) = watch::channel(Arc::new(endpoints));
         Self { endpoints, drain_barrier, stored, sequence: 0, withdrawn: BTreeMap::new() }
@@ -68,10 +69,12 @@ impl EndpointPublisher {
         let serving = status.map(|status| &status.serving).filter(|serving| !serving.is_empty());
         let exposed = status.and_then(ExposedPorts::from_status);
         let condition = status.and_then(Condition::from_status);
+        let unready = status.and_then(unready_addresses);
         let mut removed = None;
         self.endpoints.send_if_modified(|endpoints| {
             let before = endpoints.replicas.get(key);
             if before == serving
+                && endpoints.unready.get(key) == unready
                 && endpoints.conditions.get(key) == condition.as_ref()
                 && endpoints.exposed.get(key) == exposed.as_ref()
             {
@@ -84,6 +87,10 @@ impl EndpointPublisher {
             endpoints.version = sequence;
             endpoints.set_exposed(key, exposed);
             endpoints.set_condition(key, condition);
+            match unready {
+                Some(addresses) => endpoints.unready.insert(key.clone(), addresses.clone()),
+                None => endpoints.unready.remove(key),
+            };
             match serving {
                 Some(serving) => endpoints.replicas.insert(key.clone(), serving.clone()),
                 None => endpoints.replicas.remove(key),
@@ -119,6 +126,21 @@ impl EndpointPublisher {
         });
     }
 
+    /// Returns what a readiness check must wait for. Until the node's DNS knows a new container, the name
+    /// of its service leads it to its predecessor, which would answer the check.
+    pub(crate) fn names_known(
+        &self,
+        key: &ReplicaKey,
+        action: &Action,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        let endpoints = self.endpoints.borrow();
+        let is_first_check =
+            matches!(action, Action::Readiness { .. }) && endpoints.unready.contains_key(key);
+        let barrier = self.drain_barrier.clone().filter(|_| is_first_check)?;
+        let version = endpoints.version;
+        Some(async move { barrier.resolves(version).await })
+    }
+
     /// Returns the drain that must finish before this action starts, if the action stops
     /// containers.
     pub(crate) fn drain(&mut self, key: &ReplicaKey, action: &Action) -> Option<Drain> {
@@ -149,6 +171,10 @@ impl EndpointPublisher {
     }
 }
 
+fn unready_addresses(status: &ReplicaStatus) -> Option<&BTreeMap<String, String>> {
+    Some(&status.addresses).filter(|it| status.state.awaits_readiness() && !it.is_empty())
+}
+
 fn stops_containers(kind: ActionKind) -> bool {
     matches!(kind, ActionKind::Stop | ActionKind::RemoveOld | ActionKind::Remove)
 }
@@ -158,6 +184,27 @@ mod tests {
     use jiff::Timestamp;
 
     use super::*;
+
+    #[test]
+    fn a_successor_is_published_as_unready_before_its_status_is_stored() {
+        let key = ReplicaKey::new("shop", "web", 1);
+        let mut publisher =
+            EndpointPublisher::new(std::iter::empty(), None, watch::channel((0, 0)).0);
+        let endpoints = publisher.subscribe();
+        let mut status = ReplicaStatus::new(key.clone(), "n1", 1, Timestamp::UNIX_EPOCH);
+        status.serving.insert("cluster".to_owned(), "10.0.0.2".to_owned());
+        publisher.publish(&key, Some(&status));
+
+        status.state = smr_model::ReplicaState::ReadinessCheck;
+        status.addresses.insert("cluster".to_owned(), "10.0.0.3".to_owned());
+        let version = publisher.publish(&key, Some(&status));
+        assert_eq!(endpoints.borrow().unready[&key], status.addresses);
+        assert_eq!(endpoints.borrow().version, version);
+
+        status.state = smr_model::ReplicaState::Running;
+        publisher.publish(&key, Some(&status));
+        assert!(endpoints.borrow().unready.is_empty());
+    }
 
     #[test]
     fn a_withdrawal_during_the_stop_of_another_container_is_kept() {

@@ -147,6 +147,11 @@ impl AppliedRevisions {
         self.wait_for_all(|applied| applied.local_version >= version).await;
     }
 
+    /// Waits until DNS has applied this version of the local endpoints.
+    pub(crate) async fn wait_for_dns(&self, version: u64) {
+        self.dns.wait_for(|applied| applied.local_version >= version).await;
+    }
+
     async fn wait_for_all(&self, is_new: impl Fn(&Applied) -> bool) {
         for component in self.components() {
             component.wait_for(&is_new).await;

@@ -66,6 +66,10 @@ impl smr_agent::DrainBarrier for DrainBarrier {
 
         missing.into_iter().chain(connections).chain(requests.into_iter().flatten()).collect()
     }
+
+    async fn resolves(&self, version: u64) {
+        self.applied.wait_for_dns(version).await;
+    }
 }
 
 impl DrainBarrier {

@@ -445,16 +445,12 @@ impl Endpoints {
     /// A health check that asks such a name would otherwise reach the previous container. Services with several
     /// replicas are left out, because those may find their peers by it.
     pub fn own_names(&self, local: &LocalEndpoints) -> OwnNames {
-        let entry = |key: &ReplicaKey| {
-            let status = self
-                .statuses
-                .get(&(key.clone(), self.me))
-                .filter(|it| it.state.awaits_readiness())?;
+        let entry = |(key, addresses): (&ReplicaKey, &BTreeMap<String, String>)| {
             self.singles.get(&key.service())?;
             let names = self.aliases(&key.group, &key.name).chain([key.name.as_str()]);
-            Some((key.clone(), (status.addresses.clone(), names.map(str::to_owned).collect())))
+            Some((key.clone(), (addresses.clone(), names.map(str::to_owned).collect())))
         };
-        local.containers.keys().filter_map(entry).collect()
+        local.unready.iter().filter_map(entry).collect()
     }
 
     /// Returns the addresses of local containers that use their own DNS servers for names outside

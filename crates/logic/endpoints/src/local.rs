@@ -15,6 +15,8 @@ pub struct LocalEndpoints {
     pub exposed: BTreeMap<ReplicaKey, ExposedPorts>,
     /// The addresses of each container of a replica, ready or not, for identifying DNS clients.
     pub containers: BTreeMap<ReplicaKey, Vec<BTreeMap<String, String>>>,
+    /// The addresses of each container that has yet to become ready, also beside a predecessor.
+    pub unready: BTreeMap<ReplicaKey, BTreeMap<String, String>>,
     /// The replicas that run, but get clients only if there is no better one.
     pub conditions: BTreeMap<ReplicaKey, Condition>,
 }

@@ -99,6 +99,7 @@ impl ControlLoop {
             .publisher
             .drain(&key, &action)
             .filter(|_| !self.controller.is_failing_over(&key));
+        let names_known = self.deps.publisher.names_known(&key, &action);
 
         let text = match &action {
             // It may name a host path that an older version recorded.
@@ -153,6 +154,9 @@ impl ControlLoop {
                 let _ = messages.send(Message::PullProgress { key, progress });
             };
             let run = async {
+                if let Some(names_known) = names_known {
+                    names_known.await;
+                }
                 if let Some((id, secrets)) = secrets.filter(|(_, secrets)| !secrets.is_empty())
                     && let Err(error) = engine.write_secrets(&id, &secrets).await
                 {
