@@ -188,8 +188,8 @@ fn with_consent_a_node_opens_its_ports_whenever_the_saved_rules_are_loaded() {
 #[test]
 fn jumbo_frames_are_not_assumed_and_a_link_that_loses_full_size_packets_is_a_problem() {
     let Some(rig) = Rig::require(2) else { return };
-    // The switch carries 1500 bytes. The hosts' own TCP has learnt that, as it does from a gateway's ICMP.
-    let setup = "ip link set eth0 mtu 9000 && ip route change $(ip route show dev eth0 proto kernel) dev eth0 advmss 1460";
+    // The switch carries 1500 bytes, and drops the rest without a word.
+    let setup = "ip link set eth0 mtu 9000";
     for host in [1, 2] {
         assert!(rig[host].command("sh").args(["-c", setup]).status().unwrap().success());
     }

@@ -230,7 +230,8 @@ fn join_timed_out(
     let hints = endpoints.iter().map(|it| smr_client::missing_route_hint(it.api_url()));
     let hint = hints.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop());
     let hint = hint.as_deref().unwrap_or(
-        "check that the addresses are correct, that the nodes are running, and that no firewall blocks them",
+        "check that the addresses are correct, that the nodes are running, and that no firewall blocks them; if \
+         `ping -M do -s 1472 ADDRESS` fails although a plain `ping` works, lower the MTU of this host's interface",
     );
     anyhow::anyhow!(
         "no cluster member accepted the join request within {} s: {}; {hint}",

@@ -13,6 +13,10 @@ use crate::{Error, PortHolder};
 /// The listen backlog.
 const BACKLOG: i32 = 1024;
 
+/// Two hosts with jumbo frames would agree on segments that the path between their networks may drop without a word,
+/// and hang in the TLS handshake. The listener's limit applies to both directions. The headers take 40 or 60 bytes.
+const PATH_MTU: u32 = 1500;
+
 /// Listens on all given addresses. On a machine without IPv6, `[::]` is skipped if there is another
 /// address.
 ///
@@ -45,6 +49,9 @@ fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     }
     // A restart must not wait for old connections to leave `TIME_WAIT`.
     socket.set_reuse_address(true)?;
+    if !address.ip().is_loopback() {
+        socket.set_tcp_mss(if address.is_ipv6() { PATH_MTU - 60 } else { PATH_MTU - 40 })?;
+    }
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
