@@ -115,7 +115,9 @@ async fn write(
 
     let info = (hooks.verify)(&temp_path, BackupKeys { data: None, passphrase })
         .map_err(|source| Error::Backup { path: path.to_owned(), source })?;
-    part.persist(path).map_err(|err| Error::Write { path: path.to_owned(), source: err.error })?;
+    let failed = |source| Error::Write { path: path.to_owned(), source };
+    part.persist(path).map_err(|err| failed(err.error))?;
+    File::open(Path::new(".").join(dir)).and_then(|dir| dir.sync_all()).map_err(failed)?;
     Ok(info)
 }
 

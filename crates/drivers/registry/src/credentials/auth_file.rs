@@ -85,7 +85,8 @@ fn write(path: &Path, entries: &Entries) -> Result<(), Error> {
     let file = temporary.as_file_mut();
     file.write_all(text.as_bytes()).map_err(failed)?;
     file.sync_all().map_err(failed)?;
-    temporary.persist(path).map(drop).map_err(|err| failed(err.error))
+    temporary.persist(path).map_err(|err| failed(err.error))?;
+    std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed)
 }
 
 #[cfg(test)]
