@@ -155,7 +155,7 @@ impl ReplicaStatus {
     }
 
     /// Returns what is wrong with a container that runs.
-    fn impairment(&self) -> Option<Reason> {
+    pub fn impairment(&self) -> Option<Reason> {
         // A backup pauses containers too, but gives no reason, and has its own time limit. The engine
         // calls every paused container unhealthy.
         let is_paused = self.engine_state == Some(EngineState::Paused);

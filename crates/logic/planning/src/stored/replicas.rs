@@ -155,7 +155,13 @@ impl ReplicaRecords {
         if let Some(status) = wanted.node.and_then(|id| self.statuses.get(&id)) {
             let mut status = ReplicaStatus::clone(status);
             // Only the leader knows why a replica stays on an unsuitable node.
-            status.reason = status.reason.or_else(|| wanted.reason.clone());
+            let is_misplaced =
+                wanted.reason.as_ref().is_some_and(|it| it.code == ReasonCode::Misplaced);
+            if status.reason.is_none()
+                || (is_misplaced && status.ready && status.impairment().is_none())
+            {
+                status.reason.clone_from(&wanted.reason);
+            }
             return view(nodes.mark_if_down(status, wanted.reason.as_ref()), true);
         }
         let mut status = match wanted.node {
