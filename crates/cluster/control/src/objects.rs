@@ -12,6 +12,7 @@ pub(crate) mod history;
 pub(crate) mod in_use;
 pub(crate) mod inventory;
 pub(crate) mod lookups;
+pub(crate) mod mask_old_errors;
 pub(crate) mod purge;
 pub(crate) mod queries;
 pub(crate) mod request;

@@ -23,10 +23,10 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     let Some(mut nodes) = term.wait_for_nodes().await else { return Ok(()) };
     let mut migrated_for = None;
     loop {
-        let includes_files = term.control().nodes().older_node(Feature::SafeDefaults)?.is_none();
-        if migrated_for != Some(includes_files) {
-            match migrate(&term).await {
-                Ok(()) => migrated_for = Some(includes_files),
+        let is_upgraded = term.control().nodes().older_node(Feature::SafeDefaults)?.is_none();
+        if migrated_for != Some(is_upgraded) {
+            match migrate(&term, is_upgraded).await {
+                Ok(()) => migrated_for = Some(is_upgraded),
                 Err(error @ (Error::Store { .. } | Error::Contended { .. })) => {
                     tracing::debug!(%error, "failed to protect stored values, retrying");
                     tokio::time::sleep(RETRY_DELAY).await;
@@ -41,10 +41,14 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
     }
 }
 
-async fn migrate(term: &Term) -> Result<(), Error> {
+async fn migrate(term: &Term, is_upgraded: bool) -> Result<(), Error> {
     let count = term.control().objects().encrypt_variables(term.number).await?;
     if count > 0 {
         tracing::info!(count, "encrypted stored variables and files");
     }
-    crate::remove_unmasked_messages(term.control()).await
+    crate::remove_unmasked_messages(term.control()).await?;
+    if is_upgraded {
+        term.control().objects().mask_old_errors().await?;
+    }
+    Ok(())
 }

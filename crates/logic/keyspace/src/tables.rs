@@ -91,6 +91,11 @@ tables! {
         writers: &[Leader], worker: Nothing, encrypted: &[],
         removed_with: None,
     }
+    /// Empty. It exists once logins are masked in the errors that 0.6 stored.
+    LOGINS_MASKED: Raw = "/smr/logins-masked" {
+        writers: &[Leader], worker: Nothing, encrypted: &[],
+        removed_with: None,
+    }
     /// The runs of a replica, by number and job. A node claims one before it starts it.
     JOB_RUNS[(ReplicaKey, (Padded<10>, Text))]: smr_model::JobRun = "/smr/job-run/" {
         writers: &[Leader, User, AnyNode], worker: Own, encrypted: &[],

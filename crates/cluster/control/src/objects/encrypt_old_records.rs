@@ -41,14 +41,18 @@ impl ObjectsHandle<'_> {
             }
         }
 
-        // The store's earlier revisions still have the plain text, and each backup contains them.
         if count > 0 {
-            match self.control.store().compact(self.control.revision()).await.map_err(Error::from) {
-                Ok(()) | Err(Error::Compacted { .. }) => {}
-                Err(error) => return Err(error),
-            }
+            self.forget_earlier_revisions().await?;
         }
         Ok(count)
+    }
+
+    /// The store's earlier revisions still have what a migration has hidden, and each backup contains them.
+    pub(super) async fn forget_earlier_revisions(self) -> Result<(), Error> {
+        match self.control.store().compact(self.control.revision()).await.map_err(Error::from) {
+            Ok(()) | Err(Error::Compacted { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     async fn encrypt_records(self, term: u64, found: &[KeyValue]) -> Result<usize, Error> {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use smr_control::{Actor, Control};
-use smr_keyspace::{JOB_RUNS, OBJECTS, ROLLOUTS, RUNS_MASKED, SCHEDULES};
+use smr_keyspace::{GITOPS, JOB_RUNS, OBJECTS, ROLLOUTS, RUNS_MASKED, SCHEDULES};
 use smr_model::ReplicaKey;
 use smr_store::{RangeQuery, Store};
 use tempfile::TempDir;
@@ -79,4 +79,31 @@ async fn the_errors_of_older_runs_are_removed_once() {
     put(&control, row, &run).await;
     smr_leader::remove_unmasked_messages(&control).await.unwrap();
     assert!(readable() > 0, "a message of this version was removed");
+}
+
+#[tokio::test]
+async fn a_login_that_a_stored_error_quotes_is_masked() {
+    let dir = TempDir::new().unwrap();
+    let control = control(Store::open(smr_store::Options::new(dir.path())).await.unwrap(), 1);
+    admit(&control, 1).await;
+    let login = "kind: httpauth\nmeta: {group: g, name: git}\nspec: {username: ci, password: glpat-hunter2}\n";
+    apply(&control, login).await;
+
+    // `Y2k6Z2xwYXQtaHVudGVyMg==` is `ci:glpat-hunter2`.
+    let error = "denied: glpat-hunter2 (Basic Y2k6Z2xwYXQtaHVudGVyMg==)";
+    let row = GITOPS.path(("g", "site"));
+    put(&control, row.clone(), &json!({"branch": "main", "reason": {"message": error}})).await;
+    let event = control.event("daemon_failure", key("web"), error, &Actor::node("n"));
+    control.write(vec![control.event_op(&[event]).await.unwrap()]).await.unwrap();
+    let readable = || {
+        let rows = control.scan(RangeQuery::new(smr_keyspace::own_range())).unwrap().kvs;
+        rows.iter().filter(|row| String::from_utf8_lossy(&row.value).contains("hunter2")).count()
+    };
+    assert_eq!(readable(), 2);
+
+    control.objects().mask_old_errors().await.unwrap();
+    assert_eq!(readable(), 0);
+    let status: Value =
+        serde_json::from_slice(&control.store().get(&row).unwrap().unwrap().value).unwrap();
+    assert_eq!(status, json!({"branch": "main", "reason": {"message": "denied: ****** (Basic ******)"}}));
 }
