@@ -29,6 +29,10 @@ use crate::{
 /// Delay between rounds of attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// A path that drops large packets lets TCP connect, and then stalls the TLS handshake.
+const NARROW_PATH_HINT: &str = "; if `ping ADDRESS` works and `ping -s 1472 ADDRESS` does not, lower the MTU \
+                                of this host's interface";
+
 /// Joins the cluster named in `config` and returns the node's new record.
 ///
 /// # Errors
@@ -169,7 +173,7 @@ async fn request_join(
 ) -> anyhow::Result<JoinResponse> {
     let (start, timeout) = (Instant::now(), config.cluster.join_timeout);
     loop {
-        let mut unreachable = Vec::new();
+        let (mut unreachable, asked) = (Vec::new(), Instant::now());
         for context in endpoints {
             let client = Client::new(context, Options::default())?;
             // Map request fields to the configuration keys they come from, for error messages.
@@ -203,7 +207,8 @@ async fn request_join(
         }
 
         if start.elapsed() + RETRY_DELAY > timeout {
-            return Err(join_timed_out(endpoints, timeout, &unreachable));
+            let was_silent = asked.elapsed() >= Options::default().connect;
+            return Err(join_timed_out(endpoints, timeout, &unreachable, was_silent));
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -226,15 +231,16 @@ fn join_timed_out(
     endpoints: &[Context],
     timeout: Duration,
     unreachable: &[String],
+    was_silent: bool,
 ) -> anyhow::Error {
     let hints = endpoints.iter().map(|it| smr_client::missing_route_hint(it.api_url()));
     let hint = hints.collect::<Option<Vec<_>>>().and_then(|mut all| all.pop());
     let hint = hint.as_deref().unwrap_or(
-        "check that the addresses are correct, that the nodes are running, and that no firewall blocks them; if \
-         `ping -M do -s 1472 ADDRESS` fails although a plain `ping` works, lower the MTU of this host's interface",
+        "check that the addresses are correct, that the nodes are running, and that no firewall blocks them",
     );
+    let narrow_path = if was_silent { NARROW_PATH_HINT } else { "" };
     anyhow::anyhow!(
-        "no cluster member accepted the join request within {} s: {}; {hint}",
+        "no cluster member accepted the join request within {} s: {}; {hint}{narrow_path}",
         timeout.as_secs_f32(),
         unreachable.join("; ")
     )
