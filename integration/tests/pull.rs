@@ -247,6 +247,19 @@ fn an_unchanged_tag_costs_no_pull_and_a_registry_without_a_digest_fails_the_comm
         assert!(message.contains("the registry could not be reached"), "{message}");
         node.ok(&[command, &["--ignore-pull-failures"]].concat()).unwrap();
     }
+
+    let loaded = image.replace("app:1", "loaded:1");
+    let archive = node.file("image.tar", "").unwrap();
+    for command in [
+        &["tag", "busybox", &loaded][..],
+        &["save", "-o", &archive, &loaded],
+        &["rmi", &loaded],
+        &["load", "-i", &archive],
+    ] {
+        assert!(lab.docker_cli().args(command).status().unwrap().success(), "{command:?}");
+    }
+    node.apply(&definition("loaded", &loaded, &["pullPolicy: Always"])).unwrap();
+    status(&node, "loaded", "running", is_running);
 }
 
 #[test]

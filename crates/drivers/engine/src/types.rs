@@ -159,6 +159,8 @@ pub struct Image {
     pub references: Vec<String>,
     /// `repository@sha256:...` references.
     pub digests: Vec<String>,
+    /// Whether it came from an archive. Only the containerd store tells, where such an image has digests too.
+    pub is_loaded: bool,
     /// Size in bytes.
     pub size: u64,
     /// When it was built.

@@ -151,7 +151,7 @@ pub struct ImageOffer {
     /// Whether the node's image cleanup may remove it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub removable: bool,
-    /// Whether its engine knows it from no registry. The containerd image store cannot tell.
+    /// Whether its engine knows it from no registry.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub local: bool,
 }

@@ -71,7 +71,10 @@ fn logins(definitions: &BTreeMap<ObjectKey, Definition>) -> Mask {
     let node = NodeFacts { name: String::new(), is_origin: false };
     let logins_of = |definition: &Definition| match &definition.spec {
         Spec::Httpauth(login) => {
-            vec![RegistryAuth { username: login.username.clone(), password: login.password.clone() }]
+            vec![RegistryAuth {
+                username: login.username.clone(),
+                password: login.password.clone(),
+            }]
         }
         Spec::Containers(..) => {
             let key = definition.key();

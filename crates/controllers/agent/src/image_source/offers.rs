@@ -90,7 +90,7 @@ fn matching(query: &ImageQuery, images: &[Image], containers: &[Container]) -> V
     let offer = |image: &Image| {
         let replicas = count_replicas(image);
         is_match(image, replicas).then(|| ImageOffer {
-            local: image.digests.is_empty(),
+            local: image.digests.is_empty() || image.is_loaded,
             id: image.id.clone(),
             digest: image
                 .references

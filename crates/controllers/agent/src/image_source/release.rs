@@ -293,10 +293,15 @@ impl ImageSource {
                 return Ok(RecordedImage { id: content.id, ..shared });
             }
         }
-        let is_cached = !release.has_policy(PullPolicy::Always)
-            && self.engine.image_present(tag).await.map_err(failed)?;
-        if !is_cached {
-            self.fetch(needed, progress).await?;
+        let is_present = self.engine.image_present(tag).await.map_err(failed)?;
+        let is_cached = is_present && !release.has_policy(PullPolicy::Always);
+        if !is_cached && let Err(error) = self.fetch(needed, progress).await {
+            if !is_present {
+                return Err(error);
+            }
+            // The apply has pinned no digest, so the image is in no registry, or the user has accepted that.
+            let warning = format!("this replica runs the node's `{tag}`: {}", error.message);
+            self.warn(needed.replica, warning);
         }
         let missing = || failed(Error::ImageMissing { image: tag.to_owned(), source: None });
         let local = self.engine.image_content(tag).await.map_err(failed)?.ok_or_else(missing)?;

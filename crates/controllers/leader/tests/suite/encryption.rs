@@ -105,5 +105,8 @@ async fn a_login_that_a_stored_error_quotes_is_masked() {
     assert_eq!(readable(), 0);
     let status: Value =
         serde_json::from_slice(&control.store().get(&row).unwrap().unwrap().value).unwrap();
-    assert_eq!(status, json!({"branch": "main", "reason": {"message": "denied: ****** (Basic ******)"}}));
+    assert_eq!(
+        status,
+        json!({"branch": "main", "reason": {"message": "denied: ****** (Basic ******)"}})
+    );
 }

@@ -67,6 +67,11 @@ impl Connection {
     }
 }
 
+/// An archive's index annotates each image with its name, and the engine keeps that. A registry sends no annotations.
+fn is_loaded(descriptor: Option<bollard::models::OciDescriptor>) -> bool {
+    descriptor.and_then(|it| it.annotations).is_some_and(|it| !it.is_empty())
+}
+
 impl DockerEngine {
     pub(super) async fn list_images(&self) -> Result<Vec<Image>, Error> {
         let context = OperationContext::engine("list images");
@@ -84,6 +89,7 @@ impl DockerEngine {
                 id: summary.id,
                 references: without_placeholders(summary.repo_tags),
                 digests: without_placeholders(summary.repo_digests),
+                is_loaded: is_loaded(summary.descriptor),
                 size: u64::try_from(summary.size).unwrap_or(0),
                 created_at: Timestamp::from_second(summary.created).ok(),
             })
@@ -100,6 +106,7 @@ impl DockerEngine {
             id: image.id.unwrap_or_default(),
             references: without_placeholders(image.repo_tags.unwrap_or_default()),
             digests: without_placeholders(image.repo_digests.unwrap_or_default()),
+            is_loaded: is_loaded(image.descriptor),
             size: image.size.and_then(|size| u64::try_from(size).ok()).unwrap_or(0),
             // A listing has whole seconds, and nodes compare the times of both.
             created_at: (image.created.and_then(|time| time.parse::<Timestamp>().ok()))
