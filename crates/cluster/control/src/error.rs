@@ -126,6 +126,12 @@ pub enum Error {
         /// The reason.
         why: String,
     },
+    /// An object would lose something that the user has not confirmed.
+    #[error("`{key}` would now lose something else than was confirmed")]
+    Unconfirmed {
+        /// The object.
+        key: ObjectKey,
+    },
     /// Every attempt conflicted with a concurrent change.
     #[error("`{key}` is being modified by another client")]
     Contended {
@@ -294,6 +300,7 @@ impl Error {
             | Self::SameDefinition { .. }
             | Self::Rollback { .. }
             | Self::NoDigest { .. }
+            | Self::Unconfirmed { .. }
             | Self::Contended { .. } => Code::Conflict,
             Self::NotAManager { .. } => Code::NotAManager,
             Self::TooLarge { .. } => Code::TooLarge,
@@ -371,6 +378,7 @@ Self::NoJob { .. } => Some("`smrctl job ls` lists the jobs".to_owned()),
                  `smrctl restart --pull` continue with the image that the nodes have"
                     .into(),
             ),
+            Self::Unconfirmed { .. } => Some("preview the apply again, and confirm that".into()),
             Self::Contended { .. } => Some("check its current state and retry".into()),
             Self::TooLarge { .. } => Some("put large files into an image or a volume".into()),
             Self::Compacted { .. } => Some("retry without `from`".into()),
@@ -446,6 +454,7 @@ impl From<smr_planning::Error> for Error {
             Plan::NameTaken { key, other } => Self::NameTaken { key, other },
             Plan::OlderNode { key, fields, node } => Self::OlderNode { key, fields, node },
             Plan::InUse { used } => Self::InUse { used },
+            Plan::Unconfirmed { key } => Self::Unconfirmed { key },
             Plan::Contended { key } => Self::Contended { key },
             Plan::TooLarge { key, bytes, limit } => Self::TooLarge { key, bytes, limit },
             Plan::Damaged { key, source } => Self::Damaged { key, source },

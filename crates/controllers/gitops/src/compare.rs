@@ -61,6 +61,7 @@ pub(crate) fn compare(
             state: State::Synced,
             message: String::new(),
             changes: Vec::new(),
+            losses: Vec::new(),
             key: key.clone(),
         };
         if let Some(owner) = other_owner(me, &key, stored) {
@@ -114,6 +115,7 @@ fn undefined_object(key: &ObjectKey, stored: &ObjectMetadata) -> GitopsObject {
         state: if why.is_empty() { State::Extra } else { State::Kept },
         message: why,
         changes: Vec::new(),
+        losses: Vec::new(),
     }
 }
 

@@ -219,6 +219,7 @@ mod tests {
             state,
             message: String::new(),
             changes: Vec::new(),
+            losses: Vec::new(),
         };
         let same = |state, name: &str| {
             InSyncDefinitions::from_comparison(

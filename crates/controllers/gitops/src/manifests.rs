@@ -209,6 +209,9 @@ impl Manifests {
         for warning in done.warnings {
             self.log.warning(path, &warning.message);
         }
+        for loss in done.losses {
+            self.log.warning(path, &loss.message);
+        }
         Ok(())
     }
 }

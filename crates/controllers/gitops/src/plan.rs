@@ -3,7 +3,7 @@
 
 use smr_control::{Actor, ApplyRequest, Control};
 use smr_model::{Definition, Owner, ReasonCode};
-use smr_wire::{GitopsObject, GitopsObjectState};
+use smr_wire::{ApplyResponse, GitopsObject, GitopsObjectState};
 
 use crate::{
     compare::{compare, other_owner},
@@ -12,6 +12,9 @@ use crate::{
     failure::Failure,
     inventory::Inventory,
 };
+
+/// Maximum number of losses recorded per object and per sync.
+pub(crate) const MAX_LOSSES: usize = 20;
 
 /// The context in which a source's definitions are planned.
 pub(crate) struct PlanContext<'p> {
@@ -37,15 +40,21 @@ impl PlanContext<'_> {
             .filter(|it| other_owner(self.owner, &it.definition.key(), stored).is_none())
             .filter(|it| !self.in_sync.is_current(it, inventory));
         let free: Vec<Definition> = free.map(|it| (*it.definition).clone()).collect();
-        let planned = if free.is_empty() {
-            Vec::new()
+        let ApplyResponse { results, losses, .. } = if free.is_empty() {
+            ApplyResponse::default()
         } else {
             let owner = self.owner.cloned();
             let request = ApplyRequest { owner, dry_run: true, ..ApplyRequest::new(free) };
-            self.control.objects().apply_request(request, self.actor).await?.results
+            self.control.objects().apply_request(request, self.actor).await?
         };
-        let planned = planned.into_iter().map(|result| (result.key.clone(), result)).collect();
-        Ok(compare(self.owner, wanted, stored, &planned))
+        let planned = results.into_iter().map(|result| (result.key.clone(), result)).collect();
+
+        let mut objects = compare(self.owner, wanted, stored, &planned);
+        for object in &mut objects {
+            let own = losses.iter().filter(|loss| loss.key == object.key);
+            object.losses = own.take(MAX_LOSSES).cloned().collect();
+        }
+        Ok(objects)
     }
 }
 

@@ -21,7 +21,7 @@ use crate::{
     fetch::redacted_url,
     held::Held,
     inventory::{Inventory, ObjectMetadata},
-    plan::{PlanContext, check_owners},
+    plan::{MAX_LOSSES, PlanContext, check_owners},
     schedule::{is_due, next_poll, next_retry},
     source::is_pack,
     stored, translation_drift,
@@ -413,6 +413,8 @@ impl Round<'_> {
         let mut warnings =
             control.projects().left_data_warnings(&extra, applied.results.iter(), &[])?;
         warnings.extend(applied.warnings.iter().skip(remarks_on_files).cloned());
+        let losses: Vec<_> = applied.losses.iter().take(MAX_LOSSES).cloned().collect();
+        warnings.extend(losses.iter().map(|loss| Warning { message: loss.message.clone() }));
         if !warnings.is_empty() {
             self.report_warnings(warnings).await?;
         }
@@ -430,6 +432,7 @@ impl Round<'_> {
             created: count(ApplyAction::Created),
             changed: count(ApplyAction::Updated),
             removed: u32::try_from(removed).unwrap_or(u32::MAX),
+            losses,
             generation: self.generation,
         };
 

@@ -29,6 +29,7 @@ pub(crate) fn suppress_translation_drift(
             _ => continue,
         };
         object.state = state;
+        object.losses.clear();
         object.message = match object.message.as_str() {
             "" => DRIFT_MESSAGE.to_owned(),
             fields => format!("{DRIFT_MESSAGE} ({fields})"),
@@ -65,6 +66,7 @@ mod tests {
             state,
             message: String::new(),
             changes: Vec::new(),
+            losses: Vec::new(),
         }
     }
 

@@ -1,5 +1,6 @@
 //! `apply` and `diff`.
 
+mod losses;
 mod take_over;
 mod wait;
 
@@ -34,8 +35,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         remove_orphans: args.remove_orphans,
         ..ApplyQuery::default()
     };
-    if let Some(inactive) = &input.body.project {
-        query.inactive = inactive.join(",");
+    if input.body.project.is_some() {
         query.commit = args.source.sources.first().map(|it| git_commit(it)).unwrap_or_default();
     }
 
@@ -44,17 +44,14 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         return take_over::run(settings, &client, &input, query, &args).await;
     }
 
-    let can_ask = std::io::stdin().is_terminal() && smr_cli_runtime::settings::stderr_is_terminal();
+    let is_terminal =
+        std::io::stdin().is_terminal() && smr_cli_runtime::settings::stderr_is_terminal();
+    let asks = is_terminal && !args.yes;
     // A mistake in the file should not take a whole build to show.
-    if (args.build.is_some() || can_ask) && !args.dry_run {
-        let preview =
-            request(&client, &input, ApplyQuery { dry_run: true, settle: false, ..query.clone() })
-                .await?;
-        if let Some(other) = preview.displaced.first().filter(|_| can_ask) {
-            let question = format!(
-                "`{other}` publishes the same port, and would lose its clients on some nodes. Apply anyway?"
-            );
-            smr_cli_runtime::prompt::confirm(settings.printer, &question)?;
+    if (args.build.is_some() || asks) && !args.dry_run {
+        let planned = preview(&client, &input, &query).await?;
+        if asks {
+            query.confirmed = losses::confirm(settings, &planned)?;
         }
     }
 
@@ -72,7 +69,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             serde_json::json!(image::build::ship(settings, &client, builds).await?).to_string();
     }
 
-    let response = send(settings, &client, &input, query).await?;
+    let response = send_confirmed(settings, &client, &input, query).await?;
     report_orphans(settings, &input, &response, &args);
     print_results(settings, &input, &response, &args)?;
 
@@ -182,12 +179,7 @@ fn git_commit(source: &str) -> String {
     let path = Path::new(source);
     let directory = if path.is_file() { path.parent().unwrap_or(path) } else { path };
 
-    let mut git = std::process::Command::new("git");
-    git.arg("-C").arg(directory).args(["rev-parse", "--verify", "--quiet", "HEAD"]);
-    let output = git.stdin(std::process::Stdio::null()).output().ok();
-
-    let commit = output.filter(|output| output.status.success()).map(|output| output.stdout);
-    String::from_utf8_lossy(&commit.unwrap_or_default()).trim().to_owned()
+    source::git(directory, &["rev-parse", "--verify", "--quiet", "HEAD"]).unwrap_or_default()
 }
 
 /// Prints what the nodes noticed when they started the changed objects, such as a volume of the
@@ -320,6 +312,8 @@ struct ApplyInput {
     set: Vec<String>,
     /// Whether the target node is on this machine.
     is_local: bool,
+    /// Where the body comes from, if it is a whole Compose project.
+    origin: String,
 }
 
 impl ApplyInput {
@@ -371,7 +365,9 @@ impl ApplyInput {
             args.sources.iter().cloned().partition(|name| name.starts_with("oci://"));
         if in_registries.is_empty() {
             let body = source::read_all(&others, &options).await?;
-            return Ok(Self { body, packs: Vec::new(), set: options.set, is_local });
+            let first = others.first().filter(|_| body.project.is_some());
+            let origin = first.map(|it| source::origin(it)).unwrap_or_default();
+            return Ok(Self { body, packs: Vec::new(), set: options.set, is_local, origin });
         }
         let (mut packs, mut pieces) = (Vec::new(), Vec::new());
         for name in &in_registries {
@@ -385,19 +381,63 @@ impl ApplyInput {
                 }
             }
         }
-        Ok(Self { body: Body::new(pieces), packs, set: options.set, is_local })
+        Ok(Self {
+            body: Body::new(pieces),
+            packs,
+            set: options.set,
+            is_local,
+            origin: String::new(),
+        })
     }
 }
 
+/// Sends an apply, and asks again if the cluster has changed so that the answer no longer covers it.
+async fn send_confirmed(
+    settings: &Settings,
+    client: &Client,
+    input: &ApplyInput,
+    mut query: ApplyQuery,
+) -> Result<ApplyResponse, Error> {
+    loop {
+        let error = match send(settings, client, input, query.clone()).await {
+            Err(error) if !query.confirmed.is_empty() && losses::is_conflict(&error) => error,
+            sent => return sent,
+        };
+
+        let planned = preview(client, input, &query).await?;
+        if planned.confirmation == query.confirmed {
+            return Err(error);
+        }
+        settings.printer.note("note: the cluster has changed in the meantime");
+        query.confirmed = losses::confirm(settings, &planned)?;
+    }
+}
+
+/// Returns what the apply would do now.
+async fn preview(
+    client: &Client,
+    input: &ApplyInput,
+    query: &ApplyQuery,
+) -> Result<ApplyResponse, Error> {
+    let confirmed = String::new();
+    request(client, input, ApplyQuery { dry_run: true, settle: false, confirmed, ..query.clone() })
+        .await
+}
+
+/// Sends a request, and prints its warnings and the losses that the user has not seen yet.
 async fn send(
     settings: &Settings,
     client: &Client,
     input: &ApplyInput,
     query: ApplyQuery,
 ) -> Result<ApplyResponse, Error> {
+    let is_confirmed = !query.confirmed.is_empty();
     let response = request(client, input, query).await?;
     for warning in &response.warnings {
         settings.printer.note(format_args!("warning: {}", input.body.localize_warning(warning)));
+    }
+    if !is_confirmed {
+        losses::print(settings, &response);
     }
     Ok(response)
 }
@@ -405,7 +445,7 @@ async fn send(
 impl ApplyInput {
     /// Adds what the query says about the sources.
     fn describe(&self, query: ApplyQuery) -> ApplyQuery {
-        let Self { body, is_local, .. } = self;
+        let Self { body, is_local, origin, .. } = self;
         let project = body.project.is_some();
 
         ApplyQuery {
@@ -413,6 +453,9 @@ impl ApplyInput {
             projects: body.projects(),
             mounts_here: body.is_project && *is_local,
             project,
+            inactive: body.project.as_deref().unwrap_or_default().join(","),
+            origin: origin.clone(),
+            name_derived: body.is_name_derived,
             compose_services: if project { String::new() } else { body.compose_services() },
             ..query
         }

@@ -166,6 +166,9 @@ async fn diff(settings: &Settings, args: &GitopsViewArgs, reveals: bool) -> Outc
                         change_line(change, reveals || printer.is_terminal())
                     ))?;
                 }
+                for loss in &object.losses {
+                    printer.note(format_args!("loss: {}", loss.message));
+                }
             }
         }
     }
@@ -180,7 +183,14 @@ async fn history(settings: &Settings, args: &GitopsViewArgs) -> Outcome {
         Output::Json => printer.json(&syncs)?,
         Output::Yaml => printer.yaml(&syncs)?,
         Output::Name => printer.lines(syncs.iter().map(|sync| &sync.commit.id))?,
-        Output::Table | Output::Wide => printer.table(&syncs_table(&syncs, Timestamp::now()))?,
+        Output::Table | Output::Wide => {
+            printer.table(&syncs_table(&syncs, Timestamp::now()))?;
+            for sync in &syncs {
+                for loss in &sync.losses {
+                    printer.note(format_args!("loss in {}: {}", sync.commit.short(), loss.message));
+                }
+            }
+        }
     }
     Ok(DONE)
 }

@@ -2,6 +2,7 @@
 
 mod body;
 mod options;
+mod origin;
 
 use std::{
     fmt::Display,
@@ -12,6 +13,7 @@ use std::{
 
 pub(crate) use body::Body;
 pub(crate) use options::ReadOptions;
+pub(crate) use origin::{git, origin};
 use smr_cli_runtime::{
     error::Error,
     temp_dir::{TempDir, private_temp_dir},
@@ -254,6 +256,7 @@ pub(crate) fn is_archive(name: &str) -> bool {
 pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<Body, Error> {
     refuse_unused_set(names, &options.set)?;
     let (mut pieces, mut project) = (Vec::new(), None);
+    let mut is_name_derived = false;
     let groups = group_by_project(names);
     for group in &groups {
         match read(group, options).await? {
@@ -262,6 +265,7 @@ pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<
                 // later count as its orphans.
                 let is_whole = groups.len() == 1 && !loaded.objects.is_empty();
                 project = is_whole.then_some(loaded.inactive);
+                is_name_derived = is_whole && loaded.is_name_derived;
                 pieces.extend(loaded.sources);
             }
             Source::NotAPath => {
@@ -271,6 +275,7 @@ pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<
     }
     let mut body = Body::new(pieces);
     body.project = project;
+    body.is_name_derived = is_name_derived;
     if body.is_empty() {
         return Err(no_definitions(names));
     }

@@ -169,6 +169,9 @@ export const tabs = (current, all, parts) =>
   h("nav", { class: "tabs", "aria-label": "Views" }, all.map(([view, title]) =>
     h("a", { key: view, href: to(...parts, view), "aria-current": view === current ? "page" : undefined }, title)));
 
+/** Renders what a change takes away. @param {Api.Loss[] | undefined} all */
+export const losses = (all) => (all ?? []).map((it) => h("p", { class: "notice" }, prose(it.message)));
+
 /** Renders a changed field. @param {Api.FieldChange} change @param {(value: unknown) => string} brief */
 export const field = (change, brief) =>
   h("div", { class: "field" }, h("code", null, change.path), " ",

@@ -10,6 +10,8 @@ use smr_model::{DEFAULT_PREFIX, Definition, ObjectKey, Spec, is_redirect_loop, s
 pub struct Conflict<'a> {
     /// The object.
     pub key: &'a ObjectKey,
+    /// The object that has the same route, if that is the conflict.
+    pub owner: Option<&'a ObjectKey>,
     /// The path of the field.
     pub path: String,
     /// What is wrong.
@@ -53,13 +55,25 @@ pub fn find_conflict<'a>(
             );
             let hint =
                 "give this object a route instead, choose another host port, or remove all routes";
-            return Some(Conflict { key, path: "spec.ports".to_owned(), message, hint });
+            return Some(Conflict {
+                key,
+                owner: None,
+                path: "spec.ports".to_owned(),
+                message,
+                hint,
+            });
         }
         if let Some((other, port)) = publisher.filter(|_| !spec.routes.is_empty()) {
             let message =
                 format!("routes need port `{port}/tcp` of every node, but `{other}` publishes it");
             let hint = "remove that object first, or change its host port, which can be part of the same apply";
-            return Some(Conflict { key, path: "spec.routes".to_owned(), message, hint });
+            return Some(Conflict {
+                key,
+                owner: None,
+                path: "spec.routes".to_owned(),
+                message,
+                hint,
+            });
         }
 
         for (index, route) in spec.routes.iter().enumerate() {
@@ -67,11 +81,12 @@ pub fn find_conflict<'a>(
             let is_sibling = |other| {
                 compose_service(all[key]).is_some_and(|it| compose_service(all[other]) == Some(it))
             };
-            let others =
+            let mut others =
                 same_host.copied().filter(|&(other, _)| other != key && !is_sibling(other));
-            if let Some((message, hint)) = conflict(route, others, &routes) {
+            if let Some((message, hint)) = conflict(route, others.clone(), &routes) {
                 return Some(Conflict {
                     key,
+                    owner: others.find(|(_, it)| it.path == route.path).map(|(owner, _)| owner),
                     path: format!("spec.routes[{index}]"),
                     message,
                     hint,
@@ -107,7 +122,7 @@ fn find_auth_conflict<'a>(
             guarded.key()
         );
         let hint = "give the auth server a host of its own, or a path on the guarded host";
-        Some(Conflict { key, path: "spec.routes".to_owned(), message, hint })
+        Some(Conflict { key, owner: None, path: "spec.routes".to_owned(), message, hint })
     })
 }
 

@@ -14,6 +14,9 @@ pub struct ProjectName {
     pub name: String,
     /// Its objects.
     pub objects: BTreeSet<ObjectKey>,
+    /// The repositories or directories that it was applied from, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub origins: Vec<String>,
 }
 
 /// A node's progress in applying its peers' WireGuard keys.

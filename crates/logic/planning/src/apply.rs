@@ -21,7 +21,9 @@ use smr_wire::{AppliedRelease, ApplyResponse, ApplyResult, NodeNeighbours, Warni
 
 use crate::{
     Actor, ApplyRequest, Error, Home, OrphanPolicy, Planner, ProjectData, Resolved, TxnPart,
-    apply::objects::ObjectPlan, projects::membership::StoredProjects,
+    apply::objects::{ObjectPlan, Orphans},
+    losses::Planned,
+    projects::membership::StoredProjects,
 };
 
 /// The writes of an apply, and what to tell its user.
@@ -92,7 +94,8 @@ impl Planner<'_> {
         let leaving = self.select_orphans(attempt, &projects, &all, &mut response)?;
 
         let is_active = |key: &&ObjectKey| !request.compose.inactive.contains(&key.name);
-        let omitted = response.left.iter().filter(is_active).chain(&leaving).collect();
+        let omitted: BTreeSet<&ObjectKey> =
+            response.left.iter().filter(is_active).chain(&leaving).collect();
         self.check_renames(&definitions, &omitted)?;
 
         let mut holds = Vec::new();
@@ -103,7 +106,8 @@ impl Planner<'_> {
             response.warnings.extend(warnings);
         }
 
-        let objects = self.plan_objects(request, &definitions, digests, stored, &leaving, actor)?;
+        let orphans = Orphans { leaving: &leaving, omitted: &omitted };
+        let objects = self.plan_objects(request, &definitions, digests, stored, orphans, actor)?;
         let results = stored.values().chain(objects.results.iter().map(|(_, result)| result));
         let left_data = self.left_data_warnings(&response.left, results.clone(), &definitions)?;
         let releases = self.plan_releases(attempt, digests, &projects, &all, results, &leaving)?;
@@ -128,6 +132,17 @@ impl Planner<'_> {
         response.warnings.extend(releases.warnings.into_iter().map(|message| Warning { message }));
         response.warnings.extend(of_neighbours.into_iter().chain(left_data));
         response.displaced = displaced;
+
+        let planned = Planned {
+            request,
+            projects: &projects,
+            definitions: &definitions,
+            all: &all,
+            results: &results,
+            leaving: &leaving,
+        };
+        self.report_losses(&planned, &mut response)?;
+
         let requested = definitions.iter().map(Definition::key).collect();
         Ok(ApplyPlan { parts, results, requested, remove_last, response })
     }

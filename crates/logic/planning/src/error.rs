@@ -54,6 +54,11 @@ pub enum Error {
         /// Each object with those that use it.
         used: Vec<(ObjectKey, Vec<ObjectKey>)>,
     },
+    /// An object would lose something that the user has not confirmed.
+    Unconfirmed {
+        /// The object.
+        key: ObjectKey,
+    },
     /// Every attempt conflicted with a concurrent change.
     Contended {
         /// The object.

@@ -3,7 +3,7 @@
 //! Start reading at [`Planner::plan_apply`] (`apply.rs`); `removal.rs` and `rollback.rs` have the other two
 //! plans. A [`Planner`] reads through [`Rows`], encrypts through [`Cipher`], and is given the time. A plan is a
 //! list of [`TxnPart`]s, each with the compares that guard it. `checks` has the rules that refuse a change,
-//! `projects` what Compose projects add, and `stored` the readers of rows.
+//! `projects` what Compose projects add, `losses` what an apply takes away, and `stored` the readers of rows.
 //!
 //! Not here: parsing documents, asking registries and engines, committing and retrying, and the wording of an
 //! [`Error`] (all `smr-control`); the order of a release's services (`smr-placement`).
@@ -19,6 +19,7 @@ mod diff;
 mod error;
 mod images;
 mod lookups;
+mod losses;
 mod planner;
 mod projects;
 mod removal;

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smr_model::{ObjectKey, Reason, ReasonCode};
 
-use crate::FieldChange;
+use crate::{FieldChange, Loss};
 
 /// Status of a `gitops` object's repository. Written by the leader and replicated to all nodes.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -162,6 +162,9 @@ pub struct GitopsSync {
     pub changed: u32,
     /// Number of objects removed.
     pub removed: u32,
+    /// What it took away; the first 20.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<Loss>,
     /// Generation of the `gitops` object at the time of the sync; 0 in records from older versions.
     #[serde(skip_serializing_if = "is_none")]
     pub generation: u64,
@@ -183,6 +186,9 @@ pub struct GitopsObject {
     /// The changes that a sync would make.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<FieldChange>,
+    /// What a sync would take away from it; the first 20.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<Loss>,
 }
 
 /// How an object of the cluster compares with the repository.

@@ -6,6 +6,7 @@
 mod access;
 mod alerts;
 mod certificates;
+mod changes;
 mod cluster;
 pub mod content;
 mod dashboard;
@@ -45,6 +46,7 @@ pub use certificates::{
     CertificateRequest, RevokeRequest, RevokeResponse, RotateAction, RotateRequest, RotationState,
     TrustInfo, UserCreate, UserCreated,
 };
+pub use changes::{ChangeSubject, ChangedService, Loss, ServiceChange};
 pub use cluster::{
     ClusterSettings, ClusterSettingsPatch, ClusterStatus, DataKeyInfo, DataKeyState, JoinRequest,
     JoinRequirements, JoinResponse, MemberInfo, Rebalance, TokenCreate, TokenCreated, TokenInfo,

@@ -123,6 +123,16 @@ pub struct ApplyQuery {
     /// The Git commit of the files, which the release records.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
+    /// With `project`: its repository and the directory in that, or else its path; at most 4096 bytes.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub origin: String,
+    /// With `origin`: the project is named after its directory. It is refused if a project of that name
+    /// has another origin, and would lose a host, a service or an image.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub name_derived: bool,
+    /// The `confirmation` of a dry run. The apply is refused if it takes away anything else.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub confirmed: String,
     /// If a registry gives no digest for an image, warn and keep that image instead of failing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_pull_failures: bool,
@@ -187,6 +197,15 @@ pub struct ApplyResponse {
     /// normal rollout.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub followers: Vec<ApplyResult>,
+    /// The services of Compose projects that are created, changed or removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<crate::ChangedService>,
+    /// What the apply takes away.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<crate::Loss>,
+    /// In a dry run: the value for `confirmed` that accepts its `losses` and `displaced`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub confirmation: String,
     /// Warnings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,

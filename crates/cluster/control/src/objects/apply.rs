@@ -116,6 +116,7 @@ impl<'a> ObjectsHandle<'a> {
         let mut stored = BTreeMap::new();
         let mut revision = None;
         let mut contended = None;
+        let (mut services, mut losses) = (Vec::new(), Vec::new());
 
         for _ in 0..MAX_ATTEMPTS {
             self.barrier_for(request).await?;
@@ -145,8 +146,17 @@ impl<'a> ObjectsHandle<'a> {
                 let written: BTreeSet<_> = indexes[..committed.parts].iter().flatten().collect();
                 let results = results.into_iter().filter(|(index, _)| written.contains(index));
                 stored.extend(results.map(|(_, result)| (result.key.clone(), result)));
+
+                // The next attempt cannot tell what the stored objects were before.
+                services.extend(
+                    response.services.into_iter().filter(|it| stored.contains_key(&it.key)),
+                );
+                losses
+                    .extend(response.losses.into_iter().filter(|it| stored.contains_key(&it.key)));
                 continue;
             }
+            response.services.append(&mut services);
+            response.losses.append(&mut losses);
 
             stored.extend(results.into_iter().map(|(_, result)| (result.key.clone(), result)));
             response.revision = revision.unwrap_or_else(|| self.control.revision());

@@ -6,6 +6,9 @@ use smr_wire::ApplyQuery;
 
 use crate::{Error, images::builds, objects::documents::Documents};
 
+/// The longest path of Linux.
+const MAX_ORIGIN_BYTES: usize = 4096;
+
 /// Splits a parameter that is a list separated by commas.
 pub(crate) fn split_list(list: &str) -> impl Iterator<Item = String> {
     list.split(',').filter(|item| !item.is_empty()).map(str::to_owned)
@@ -35,6 +38,12 @@ pub fn with_query(request: ApplyRequest, query: &ApplyQuery) -> Result<ApplyRequ
         return Err(Error::Parameter { name: "commit", value: query.commit.clone(), allowed });
     }
 
+    if query.origin.len() > MAX_ORIGIN_BYTES {
+        let value = format!("{} bytes", query.origin.len());
+        let allowed = format!("at most {MAX_ORIGIN_BYTES} bytes");
+        return Err(Error::Parameter { name: "origin", value, allowed });
+    }
+
     let services = split_list(&query.compose_services).filter_map(|service| {
         let (group, name) = service.split_once('/')?;
         Some(ObjectKey::new(Kind::Containers, group, name))
@@ -44,6 +53,8 @@ pub fn with_query(request: ApplyRequest, query: &ApplyQuery) -> Result<ApplyRequ
         is_whole_project: query.project,
         services: services.collect(),
         inactive: split_list(&query.inactive).collect(),
+        origin: query.origin.clone(),
+        is_name_derived: query.name_derived,
         builds: builds::parse(&query.builds)?,
         ..ComposeInput::default()
     };
@@ -53,6 +64,7 @@ pub fn with_query(request: ApplyRequest, query: &ApplyQuery) -> Result<ApplyRequ
         orphans: if query.remove_orphans { OrphanPolicy::Remove } else { OrphanPolicy::Report },
         home: Home::Applied { here: query.here, mounts_here: query.mounts_here },
         commit: query.commit.clone(),
+        confirmed: query.confirmed.clone(),
         dry_run: query.dry_run,
         // A preview also precedes the build of an image that no registry has.
         ignores_pull_failures: query.ignore_pull_failures || query.dry_run,

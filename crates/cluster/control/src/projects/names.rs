@@ -2,6 +2,7 @@
 
 use smr_model::{Definition, Deployment, Kind, ObjectKey, project_group};
 use smr_planning::{deployment_named, is_from_stack};
+use smr_wire::Warning;
 
 use crate::{Error, ProjectsHandle, objects::documents::Documents};
 
@@ -20,18 +21,42 @@ impl ProjectsHandle<'_> {
     }
 
     /// Rejects the removal of the documents of Compose projects that do not have their group.
+    /// Returns a warning for each service that has left their files, and so goes on running.
     pub async fn check_project_removal(
         self,
         names: &str,
         body: &str,
         source: &str,
-    ) -> Result<(), Error> {
+    ) -> Result<Vec<Warning>, Error> {
         if names.is_empty() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let definitions = Documents::read_encrypted(body, source)?.definitions;
         let names: Vec<String> = crate::objects::request::split_list(names).collect();
-        self.check_projects(&names, &definitions.iter().collect::<Vec<_>>()).await
+        self.check_projects(&names, &definitions.iter().collect::<Vec<_>>()).await?;
+
+        let planner = self.control.planner();
+        let keys = definitions.iter().map(Definition::key).filter(|key| key.kind != Kind::Volume);
+        let removed = planner.with_steps(planner.with_pending_orphans(keys.collect())?)?;
+
+        let mut warnings = Vec::new();
+        for name in &names {
+            for service in planner.services_left_by(&project_group(name), &removed)? {
+                let hint = format!(
+                    "`smrctl remove {name}` removes the whole project, and `smrctl remove {service}` that service"
+                );
+                let used = planner.objects_in_use(&removed)?;
+                if let Some((key, _)) = used.iter().find(|(_, users)| users.contains(&service)) {
+                    let message = format!("it is no longer in the file, and still uses `{key}`");
+                    return Err(Error::invalid(&service, "", message, hint));
+                }
+
+                let message =
+                    format!("`{service}` is no longer in the file, and keeps running; {hint}");
+                warnings.push(Warning { message });
+            }
+        }
+        Ok(warnings)
     }
 
     /// Returns how the project or stack with this name was deployed, from the local copy.

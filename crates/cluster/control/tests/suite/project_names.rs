@@ -41,6 +41,25 @@ async fn a_project_has_its_group_until_its_objects_are_removed() {
 }
 
 #[tokio::test]
+async fn the_removal_of_a_file_names_the_services_that_have_left_it() {
+    let network = "kind: network\nmeta: {group: down, name: front}\nspec: {driver: bridge}\n";
+    let file = format!("{network}---\n{}", containers("down", "web"));
+
+    for networks in ["[]", "[{group: down, name: front}]"] {
+        let it = control().await;
+        let worker = format!(
+            "kind: containers\nmeta: {{group: down, name: worker}}\nspec: {{image: a, networks: {networks}}}\n"
+        );
+        assert_eq!(apply(&it, "down", &format!("{worker}---\n{file}")).await, None);
+
+        let checked = it.projects().check_project_removal("down", &file, "compose.yaml").await;
+        assert_eq!(checked.is_ok(), networks == "[]", "{checked:?}");
+        let said = format!("{checked:?}");
+        assert!(said.contains("down/worker") && said.contains("`smrctl remove down`"), "{said}");
+    }
+}
+
+#[tokio::test]
 async fn a_project_without_a_stored_name_is_recognized_by_its_volume() {
     let volume = |name: &str| {
         format!(

@@ -69,6 +69,7 @@ fn repository() -> GitopsStatus {
         state: GitopsObjectState::Drifted,
         message: String::new(),
         changes: vec![change("spec.envs[2]", "NEW=hunter2"), change("spec.tag", "17")],
+        losses: Vec::new(),
     };
     GitopsStatus { objects: vec![object], ..GitopsStatus::default() }
 }

@@ -117,6 +117,7 @@ async fn deploy(control: &Control) -> ReplicaStatus {
         state: GitopsObjectState::Synced,
         message: String::new(),
         changes: Vec::new(),
+        losses: Vec::new(),
     };
     let synced = GitopsStatus { objects: vec![object], ..GitopsStatus::default() };
     let (term, repository) =

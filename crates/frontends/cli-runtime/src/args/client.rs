@@ -234,8 +234,8 @@ pub struct ApplyArgs {
     /// they return if the new ones do not become ready
     #[arg(long, group = "waits", conflicts_with_all = ["here", "remove_orphans"])]
     pub take_over: bool,
-    /// With `--take-over`: do not ask for confirmation
-    #[arg(long, short = 'y', requires = "take_over")]
+    /// Do not ask before a take-over, or before taking away a route, a backup or the like
+    #[arg(long, short = 'y')]
     pub yes: bool,
     #[command(flatten)]
     pub waiting: WaitArgs,

@@ -53,6 +53,7 @@ mod tests {
             state,
             message: String::new(),
             changes: Vec::new(),
+            losses: Vec::new(),
         };
         let mut view = GitopsView {
             key: key(Kind::Gitops),

@@ -7,6 +7,7 @@ mod contexts;
 mod downloads;
 mod fake;
 mod input;
+mod losses;
 mod manager;
 mod names;
 mod node;

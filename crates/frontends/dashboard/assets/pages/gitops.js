@@ -3,7 +3,7 @@
 import { refresh, remove, sync } from "../actions.js";
 import { h } from "../dom.js";
 import { brief, gitopsLevel, gitopsTree, matches, withAbove } from "../model.js";
-import { ago, button, check, field, find, link, nothing, objectLink, pill, table, to } from "../parts.js";
+import { ago, button, check, field, find, link, losses, nothing, objectLink, pill, table, to } from "../parts.js";
 import { prose } from "../prose.js";
 import { may } from "../session.js";
 import { derived, lists } from "../store.js";
@@ -49,7 +49,7 @@ function one(all, key, query, known) {
     h("h2", null, "Objects"),
     below.length === 0 ? nothing(0, "objects") : tree("Objects", below, query, known),
     synced && [h("h2", null, "Sync history"), h("ul", { class: "syncs" }, [synced, ...(status.history ?? [])].map((sync) =>
-      h("li", { key: sync.time }, ago(sync.time), " ago: ", h("code", null, sync.commit?.id?.slice(0, 7)), ` ${sync.commit?.subject}`, h("span", { class: "dim" }, ` ${sync.created} created, ${sync.changed} changed, ${sync.removed} removed${sync.by ? `, by ${sync.by}` : ""}`))))],
+      h("li", { key: sync.time }, ago(sync.time), " ago: ", h("code", null, sync.commit?.id?.slice(0, 7)), ` ${sync.commit?.subject}`, h("span", { class: "dim" }, ` ${sync.created} created, ${sync.changed} changed, ${sync.removed} removed${sync.by ? `, by ${sync.by}` : ""}`), losses(sync.losses))))],
   ];
 }
 
@@ -101,6 +101,6 @@ const compared = (object, work, place) => ({
   level: LEVELS[object.state],
   cells: [
     place, pill(LEVELS[object.state] ?? "busy", object.state), work && pill(work.level, `${work.ready} of ${work.wanted}`),
-    h("span", { class: "address" }, object.file ?? ""), [!object.changes?.length && prose(object.message), fields(object.changes)], null,
+    h("span", { class: "address" }, object.file ?? ""), [!object.changes?.length && prose(object.message), (object.losses ?? []).map((it) => h("div", null, prose(it.message))), fields(object.changes)], null,
   ],
 });

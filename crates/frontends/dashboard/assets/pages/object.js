@@ -3,7 +3,7 @@
 import { remove } from "../actions.js";
 import { h } from "../dom.js";
 import { brief } from "../model.js";
-import { answered, button, choose, command, field, link, problem, to } from "../parts.js";
+import { answered, button, choose, command, field, link, losses, problem, to } from "../parts.js";
 import { prose } from "../prose.js";
 import { api, may } from "../session.js";
 import { ask, changed, outdated, versions } from "../store.js";
@@ -61,6 +61,7 @@ export function editor(of, text, cancel) {
       changes.map((it) => h("div", { key: `${it.key.kind} ${it.key.group} ${it.key.name}` },
         h("strong", null, `${it.key.kind}/${it.key.group}/${it.key.name} ${it.action === "created" ? "(new)" : ""}`),
         (it.changes ?? []).map((change) => field(change, brief)))),
+      losses(draft.result?.losses),
       effects.length > 0 && h("p", null, `Replicas: ${effects.join(", ")}.`),
       (draft.result?.warnings ?? []).map((it) => h("p", { class: "notice" }, prose(it.message))),
       h("div", { class: "buttons" }, cancel(), button(draft.busy ? "Working..." : "Apply", apply, { class: "main", disabled: draft.busy || changes.length === 0 || Boolean(draft.error) }))));
@@ -84,7 +85,7 @@ async function apply() {
   draft.busy = true;
   changed();
   try {
-    const { results } = await api("apply?source=definition", { ...YAML, body: draft.text });
+    const { results } = await api(`apply?source=definition&confirmed=${draft.result?.confirmation ?? ""}`, { ...YAML, body: draft.text });
     const [{ key }] = results;
     draft = { of: "", text: "", was: "", busy: false };
     history.replaceState(null, "", to(key.kind, key.group, key.name));

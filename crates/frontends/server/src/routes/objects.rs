@@ -93,12 +93,13 @@ pub(super) async fn remove(
     Text(body): Text,
 ) -> Result<Json<DeleteResponse>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
-    api.control.projects().check_project_removal(&query.projects, &body, source).await?;
-    let done = if query.volumes {
+    let left = api.control.projects().check_project_removal(&query.projects, &body, source).await?;
+    let mut done = if query.volumes {
         api.control.projects().remove_with_volumes(&body, source, &caller.actor()).await?
     } else {
         api.control.objects().remove(&body, source, &caller.actor()).await?
     };
+    done.warnings.extend(left);
     Ok(Json(api.control.data().settle_image_volumes(done, query.volumes).await?))
 }
 

@@ -93,6 +93,15 @@ struct Update<'a> {
 /// Planned results, by index in the request.
 type Planned = Vec<(usize, ApplyResult)>;
 
+/// The objects that the source of an apply no longer has.
+#[derive(Clone, Copy)]
+pub(crate) struct Orphans<'a> {
+    /// Those that the apply or its release removes.
+    pub(crate) leaving: &'a BTreeSet<ObjectKey>,
+    /// All of them.
+    pub(crate) omitted: &'a BTreeSet<&'a ObjectKey>,
+}
+
 /// The planned objects of an apply.
 pub(crate) struct ObjectPlan {
     pub(crate) parts: Vec<TxnPart>,
@@ -115,9 +124,10 @@ impl Planner<'_> {
         definitions: &[Definition],
         digests: &BTreeMap<ObjectKey, Resolved>,
         stored: &BTreeMap<ObjectKey, ApplyResult>,
-        leaving: &BTreeSet<ObjectKey>,
+        orphans: Orphans<'_>,
         actor: &Actor,
     ) -> Result<ObjectPlan, Error> {
+        let Orphans { leaving, omitted } = orphans;
         container_name::check_distinct(definitions)?;
         self.check_new_fields(definitions)?;
         self.check_second_project(apply, definitions, leaving)?;
@@ -134,7 +144,8 @@ impl Planner<'_> {
         }
         self.refuse_new_hazards(&replacements)?;
 
-        let mut admission = self.admit_ingress_without(&replacements, leaving)?;
+        let of_project = (!apply.compose.projects.is_empty()).then_some(omitted);
+        let mut admission = self.admit_ingress_without(&replacements, leaving, of_project)?;
         let as_written: Vec<_> = comparisons
             .iter()
             .map(|(index, it)| (&definitions[*index], it.replacement()))

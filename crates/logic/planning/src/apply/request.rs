@@ -27,6 +27,8 @@ pub struct ApplyRequest {
     pub home: Home,
     /// What must hold, or the apply fails with [`Error::Contended`](crate::Error::Contended).
     pub preconditions: Vec<Precondition>,
+    /// The confirmation of a dry run whose losses a user has accepted; empty if nobody was asked.
+    pub confirmed: String,
     /// Services that get a changed secret or config only with their next update. A stack sends that
     /// next, and their previous image must not first start with the new content.
     pub deferred_users: Vec<ObjectKey>,
@@ -55,6 +57,10 @@ pub struct ComposeInput {
     pub services: BTreeSet<ObjectKey>,
     /// The services whose profiles are inactive. They are still in the file, so they are no orphans.
     pub inactive: BTreeSet<String>,
+    /// Where a whole project comes from; empty if that is unknown.
+    pub origin: String,
+    /// Whether that project is named after its directory.
+    pub is_name_derived: bool,
     /// The relative directories that the services mount.
     pub directories: Vec<DirectoryMount>,
     /// The result of [`Planner::plan_data`](crate::Planner::plan_data), if the caller has called that.

@@ -13,6 +13,7 @@ pub(crate) mod terms;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_ingress::Conflict;
 use smr_keyspace::ROUTE_CLAIM;
 use smr_model::{DEFAULT_PREFIX, Definition, Kind, ObjectKey, Spec, spec::ContainersSpec};
 use smr_state::Revision;
@@ -91,6 +92,22 @@ fn containers(definition: &Definition) -> Option<&ContainersSpec> {
     }
 }
 
+/// Returns the way out for a Compose project whose route has an owner. The usual advice, to take the route
+/// from its owner, would end production for the sake of staging, and interrupt a renamed service.
+fn project_hint(conflict: &Conflict<'_>, omitted: &BTreeSet<&ObjectKey>) -> Option<&'static str> {
+    let owner = conflict.owner?;
+    if omitted.contains(&owner) {
+        return Some(
+            "that service is no longer in the project; with `--remove-orphans`, it serves the route until this \
+             one is ready, and is then removed",
+        );
+    }
+    (owner.group != conflict.key.group).then_some(
+        "choose another host or path; a later Compose file adds to the routes of an earlier one, unless it \
+         replaces them with `x-routes: !override`",
+    )
+}
+
 impl<'a> Replacement<'a> {
     fn stored_containers(self) -> Option<&'a ContainersSpec> {
         self.stored.and_then(containers)
@@ -125,14 +142,16 @@ impl<'a> Replacement<'a> {
 impl Planner<'_> {
     /// Checks the routes and ports of a request against all other objects.
     pub(crate) fn admit_ingress(&self, request: &[Replacement<'_>]) -> Result<Admission, Error> {
-        self.admit_ingress_without(request, &BTreeSet::new())
+        self.admit_ingress_without(request, &BTreeSet::new(), None)
     }
 
     /// The same for an apply that removes the objects that are `leaving`. Their routes are free.
+    /// For a Compose project, `omitted` has all that have left its file.
     pub(crate) fn admit_ingress_without(
         &self,
         request: &[Replacement<'_>],
         leaving: &BTreeSet<ObjectKey>,
+        omitted: Option<&BTreeSet<&ObjectKey>>,
     ) -> Result<Admission, Error> {
         let is_relevant = |it: &Replacement<'_>| {
             it.claims() || it.changes_published_ports() || it.changes_certkey()
@@ -149,7 +168,8 @@ impl Planner<'_> {
         let claimants = request.iter().filter(|it| it.claims());
         let claimants: BTreeSet<ObjectKey> = claimants.map(|it| it.wanted.key()).collect();
         if let Some(it) = smr_ingress::find_conflict(&claimants, &all) {
-            return Err(Error::invalid(it.key, it.path, it.message, it.hint));
+            let hint = omitted.and_then(|omitted| project_hint(&it, omitted)).unwrap_or(it.hint);
+            return Err(Error::invalid(it.key, it.path, it.message, hint));
         }
         let mut warnings = certificates::check(request, &all, self)?;
         warnings.extend(self.terms_warning(request, objects.iter().map(|it| &it.definition))?);

@@ -108,6 +108,22 @@ impl Planner<'_> {
         Ok(existing)
     }
 
+    /// Returns the services of a project that go on running if the objects `removed` are deleted.
+    pub fn services_left_by(
+        &self,
+        group: &str,
+        removed: &[ObjectKey],
+    ) -> Result<Vec<ObjectKey>, Error> {
+        let mut left = Vec::new();
+        for key in self.project(group)?.objects {
+            let is_left = key.kind == Kind::Containers && !removed.contains(&key);
+            if is_left && self.has_row(&OBJECTS.key(&key))? {
+                left.push(key);
+            }
+        }
+        Ok(left)
+    }
+
     /// Plans the rows of the projects, or refuses a project whose group another one has.
     pub(crate) fn plan_membership(
         &self,
@@ -119,7 +135,10 @@ impl Planner<'_> {
         let mut part = TxnPart::default();
         let mut is_change = false;
 
-        for (group, name) in self.claim_groups(&request.compose.projects, all)? {
+        for (group, mut name) in self.claim_groups(&request.compose.projects, all)? {
+            let release = projects.by_group.get(&group).and_then(|it| it.release.as_ref());
+            self.admit_origin(&mut name, &request.compose, release, all)?;
+
             let path = PROJECT_NAMES.key(&group);
             is_change |= self.row(&path)?.as_ref() != Some(&name);
             part.add([path.put(&name)]);

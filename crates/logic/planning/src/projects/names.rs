@@ -125,7 +125,8 @@ impl Planner<'_> {
 
             objects.extend(own.iter().map(|it| it.key()));
             claims.retain(|(claimed, _)| *claimed != group);
-            claims.push((group, ProjectName { name: name.to_owned(), objects }));
+            let origins = known.origins;
+            claims.push((group, ProjectName { name: name.to_owned(), objects, origins }));
         }
         Ok(claims)
     }

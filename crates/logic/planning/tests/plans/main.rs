@@ -2,12 +2,17 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::collections::BTreeMap;
+mod losses;
+
+use std::{
+    collections::BTreeMap,
+    hash::{DefaultHasher, Hasher as _},
+};
 
 use jiff::Timestamp;
 use secrecy::SecretSlice;
 use smr_keyspace::OBJECTS;
-use smr_model::{Kind, ObjectKey, Role, SourceName, Spec};
+use smr_model::{Definition, Kind, ObjectKey, Role, SourceName, Spec};
 use smr_planning::{
     Actor, Answers, ApplyPlan, ApplyRequest, Attempt, CertificateFacts, Cipher, Error, Planner,
     RollbackScope, Rows, TxnPart,
@@ -43,7 +48,9 @@ impl Cipher for Backwards {
     }
 
     fn fingerprint(&self, _: &str, bytes: &[u8]) -> String {
-        format!("{:032x}", bytes.len())
+        let mut hasher = DefaultHasher::new();
+        hasher.write(bytes);
+        format!("{:016x}", hasher.finish()).repeat(2)
     }
 
     fn read_certificate(&self, _: &[u8], _: &[u8]) -> Result<CertificateFacts, String> {
@@ -58,18 +65,18 @@ impl Map {
     }
 
     fn plan(&self, text: &str) -> ApplyPlan {
-        let parsed = smr_model::parse(text, &SourceName::new("test.yaml"));
-        assert!(!parsed.has_errors(), "{:?}", parsed.issues);
-        let definitions = parsed.documents.into_iter().map(|it| it.definition).collect();
+        self.plan_request(&ApplyRequest::new(definitions(text))).unwrap()
+    }
 
+    fn plan_request(&self, request: &ApplyRequest) -> Result<ApplyPlan, Error> {
         let attempt = Attempt {
-            request: &ApplyRequest::new(definitions),
+            request,
             answers: &Answers::default(),
             missing_image: None,
             actor: &user(),
             stored: &BTreeMap::new(),
         };
-        self.planner().plan_apply(attempt).unwrap()
+        self.planner().plan_apply(attempt)
     }
 
     /// Returns whether the compares of the parts held.
@@ -100,6 +107,12 @@ impl Map {
         });
         services.collect()
     }
+}
+
+fn definitions(text: &str) -> Vec<Definition> {
+    let parsed = smr_model::parse(text, &SourceName::new("test.yaml"));
+    assert!(!parsed.has_errors(), "{:?}", parsed.issues);
+    parsed.documents.into_iter().map(|it| it.definition).collect()
 }
 
 fn transaction(parts: Vec<TxnPart>) -> Txn {

@@ -1,0 +1,100 @@
+//! Keeps two applications apart whose directories have the same name, such as `deploy`.
+//!
+//! Both are one project to the cluster, so the second would replace the first and start on its volumes.
+//! Another origin alone proves nothing, because a pipeline may unpack the same files anywhere. It is
+//! refused only if it also lacks a host, a service or an image of the project.
+
+use std::collections::BTreeSet;
+
+use smr_keyspace::ProjectName;
+use smr_model::{Definition, Kind, ProjectRelease, Spec, full_image_name, spec::ContainersSpec};
+use smr_wire::ErrorDetail;
+
+use crate::{ComposeInput, Error, Planner};
+
+/// The number of origins that a project keeps: its first one, and the latest.
+const KEPT_ORIGINS: usize = 8;
+
+impl Planner<'_> {
+    /// Adds the origin of an apply to its project, or refuses it. `release` is the project's last one.
+    pub(crate) fn admit_origin(
+        &self,
+        project: &mut ProjectName,
+        compose: &ComposeInput,
+        release: Option<&ProjectRelease>,
+        all: &[&Definition],
+    ) -> Result<(), Error> {
+        let origin = &compose.origin;
+        if origin.is_empty() || !compose.is_whole_project || project.origins.contains(origin) {
+            return Ok(());
+        }
+
+        // Steps, inactive services and earlier orphans are missing from the project's own file too.
+        let services = project.objects.iter().filter(|key| {
+            key.kind == Kind::Containers
+                && !compose.inactive.contains(&key.name)
+                && release.is_none_or(|it| it.services.contains_key(&key.name))
+        });
+        let stored = services.filter_map(|key| self.stored_object(key).ok().flatten());
+        let stored: Vec<Definition> =
+            stored.map(|it| it.definition).filter(|it| it.step_of().is_none()).collect();
+        let missing = first_missing(&stored, all);
+
+        if compose.is_name_derived
+            && let Some(first) = project.origins.first()
+            && let Some(missing) = &missing
+        {
+            let name = &project.name;
+            let message = format!(
+                "the project `{name}` comes from `{first}`; `{origin}` has that name only because of its \
+                 directory, and lacks {missing}"
+            );
+            let hint = format!(
+                "give another application its own name with `name:` or `-p`; if it is the same one, apply it \
+                 with `-p {name}`"
+            );
+            let detail = ErrorDetail { message, hint: Some(hint), ..ErrorDetail::default() };
+            return Err(Error::Invalid { details: vec![detail] });
+        }
+
+        // What was removed or replaced on purpose has no claim to the name any more.
+        if stored.is_empty() || missing.is_some() {
+            project.origins.clear();
+        }
+        if project.origins.is_empty() || compose.is_name_derived {
+            project.origins.push(origin.clone());
+        }
+        if project.origins.len() > KEPT_ORIGINS {
+            project.origins.remove(1);
+        }
+        Ok(())
+    }
+}
+
+fn containers(definition: &Definition) -> Option<&ContainersSpec> {
+    match &definition.spec {
+        Spec::Containers(spec, _) => Some(spec),
+        _ => None,
+    }
+}
+
+/// Describes a host, a service or an image's repository that is `stored` and not `wanted`.
+fn first_missing(stored: &[Definition], wanted: &[&Definition]) -> Option<String> {
+    let old: Vec<&ContainersSpec> = stored.iter().filter_map(containers).collect();
+    let new: Vec<&ContainersSpec> = wanted.iter().copied().filter_map(containers).collect();
+
+    let hosts: BTreeSet<&String> =
+        new.iter().flat_map(|it| &it.routes).map(|it| &it.host).collect();
+    if let Some(route) = old.iter().flat_map(|it| &it.routes).find(|it| !hosts.contains(&it.host)) {
+        return Some(format!("its host `{}`", route.host));
+    }
+
+    let keys: BTreeSet<_> = wanted.iter().map(|it| it.key()).collect();
+    if let Some(service) = stored.iter().find(|it| !keys.contains(&it.key())) {
+        return Some(format!("its service `{}`", service.meta.name));
+    }
+
+    let images: BTreeSet<_> = new.iter().map(|it| full_image_name(&it.image)).collect();
+    let service = old.iter().find(|it| !images.contains(&full_image_name(&it.image)))?;
+    Some(format!("its image `{}`", service.image))
+}
