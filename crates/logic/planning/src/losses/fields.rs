@@ -393,7 +393,9 @@ impl Comparison<'_> {
 
         let counts = |it: &Backup| {
             let Keep { last, hourly, daily, weekly, monthly, yearly } = it.retention();
-            [last, hourly, daily, weekly, monthly, yearly]
+            let counts = [last, hourly, daily, weekly, monthly, yearly];
+            // Without any number, every snapshot is kept.
+            if counts == [0; 6] { [u32::MAX; 6] } else { counts }
         };
         let keeps_fewer = counts(old).into_iter().zip(counts(new)).any(|(old, new)| new < old);
         for (is_lost, what) in [

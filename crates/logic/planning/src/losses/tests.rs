@@ -20,7 +20,7 @@ const MISSED: &[(ChangeSubject, &[&str])] = &[
     (Setting, &["schedule", "volumesFrom", "volumesFrom/name"]),
     (Job, &["jobs", "jobs/name"]),
     (Backup, &["backup", "backup/schedule", "backup/dump", "backup/before"]),
-    (Backup, &["backup/keep", "backup/keep/daily", "backup/check", "backup/check/command"]),
+    (Backup, &["backup/keep", "backup/check", "backup/check/command"]),
     (Standby, &["standby", "standby/failoverAfter"]),
 ];
 
