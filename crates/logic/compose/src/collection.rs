@@ -218,6 +218,8 @@ impl<T: Read> Read for Table<T> {
                     );
                     let hint = "rename it if it is a service, or move it to the top level";
                     reader.warning(&Node::text(entry.position, ""), &message, hint);
+                } else {
+                    reader.skip_extension(entry);
                 }
                 continue;
             }
@@ -331,6 +333,10 @@ impl Pairs {
             if entry.value.tag() == Some("!reset") {
                 pairs.1.insert(entry.key.clone());
                 continue;
+            }
+            // Indented too far, `x-schedule` would become a variable or a label.
+            if smr_model::is_own_extension(&entry.key) {
+                reader.skip_extension(entry);
             }
 
             let value = match &entry.value.content {

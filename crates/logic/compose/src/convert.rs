@@ -13,6 +13,7 @@ mod network_mode;
 mod network_options;
 mod networks;
 mod objects;
+mod own_labels;
 mod placement;
 mod ports;
 mod process;
@@ -80,6 +81,7 @@ pub fn convert(
     report: &mut Report,
 ) -> Vec<Definition> {
     report.raise_deferred_errors();
+    own_labels::check(project, report);
     let (project, step_owners) = steps::expand(project, report);
     let project = &*project;
     let mut directories = Directories::default();

@@ -9,6 +9,7 @@ use std::{
 use smr_model::{
     field_path,
     tree::{Content, Entry, Node, Position, nearest},
+    unread_extension,
 };
 
 use crate::{
@@ -241,10 +242,27 @@ impl<'a> Reader<'a> {
         Some(Located { location: self.entry_location(entry), value })
     }
 
+    /// Passes over an `x-` key that is not read here, and refuses one that seems meant for smr. With an
+    /// anchor it is a template, whatever its name.
+    pub(crate) fn skip_extension(&mut self, entry: &Entry) {
+        let Some(correction) = unread_extension(&entry.key).filter(|_| !entry.has_anchor) else {
+            return;
+        };
+        let (location, path) = (self.location(entry.position), field_path(&self.path, &entry.key));
+        let hint = format!(
+            "{correction}; if it is not meant for smr, give it a YAML anchor, as in `{}: &other`",
+            entry.key
+        );
+        self.report.defer_error(&location, &path, "would have no effect", &hint);
+    }
+
     /// Reports a field that is not in the Compose Specification.
     pub(crate) fn unknown(&mut self, entry: &Entry, known: &[&str], misplaced: &[(&str, &[&str])]) {
-        if entry.key.starts_with("x-") || self.report.should_stop() {
+        if self.report.should_stop() {
             return;
+        }
+        if entry.key.starts_with("x-") {
+            return self.skip_extension(entry);
         }
         let location = self.location(entry.position);
         let path = field_path(&self.path, &entry.key);

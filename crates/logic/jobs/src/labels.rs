@@ -70,6 +70,10 @@ pub fn schedules_in_labels<'a>(
             return Err(format!("the label `{label}` lacks a field, such as `.every`"));
         } else if label == BACKUP.trim_end_matches('.') {
             return Err(format!("the label `{label}` lacks a field, such as `.to`"));
+        } else if label == JOBS.trim_end_matches('.') {
+            return Err(format!(
+                "the label `{label}` lacks a name and a field, such as `.NAME.cron`"
+            ));
         } else if let Some(rest) = label.strip_prefix(JOBS) {
             let (name, field) = rest
                 .split_once('.')

@@ -193,6 +193,7 @@ fn labels_become_schedules_and_mistakes_name_their_label() {
         ("io.smr.jobs.a.cron", "0 0 3 * * *", "leave out the seconds"),
         ("io.smr.jobs.a.colour", "red", "colour"),
         ("io.smr.jobs.b", "@daily", "lacks a field"),
+        ("io.smr.jobs", "@daily", "lacks a name"),
     ] {
         let error = job(label, text).unwrap_err();
         assert!(error.contains(expected), "{error}");

@@ -159,13 +159,8 @@ impl<'a> Conversion<'a> {
     /// Reads the routes in the label of the service, or else in that of its containers.
     fn read_routes(&mut self) {
         let labels = [&self.request["Labels"], &self.task()["ContainerSpec"]["Labels"]];
-        if let Some(message) = labels
-            .into_iter()
-            .filter_map(Value::as_object)
-            .flatten()
-            .find_map(|(name, _)| smr_model::misplaced_guard(name))
-        {
-            self.refuse(message);
+        for (name, _) in labels.into_iter().filter_map(Value::as_object).flatten() {
+            self.errors.extend(smr_model::unread_label(name, smr_model::NamePlace::Service));
         }
         let label = labels.iter().find_map(|it| it[smr_model::ROUTES_LABEL].as_str());
         match smr_model::routes_in_label(label.unwrap_or_default()) {

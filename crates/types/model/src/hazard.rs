@@ -14,7 +14,9 @@
 use std::{collections::BTreeSet, net::IpAddr, path::Path};
 
 use crate::{
-    Definition, Kind, ObjectKey, PortRange, Protocol, Spec, port_ranges,
+    Definition, Kind, ObjectKey, PortRange, Protocol, Spec,
+    own_names::{NamePlace, RENAME_LABEL, label_mistake},
+    port_ranges,
     schedule::pipes::has_unchecked_pipe,
     spec::{ContainersSpec, Port, Route, SpreadKind, Strategy, UpdateOrder, Volume, VolumeType},
 };
@@ -44,6 +46,7 @@ enum Cause {
     SubPath { mount_point: String },
     HostPathOfTmpfs { mount_point: String },
     UrlBesideCommand,
+    UnreadLabel { label: String },
     Nodes,
     AgentsOfUniform,
     DatabaseWithReplicas { mount_point: String },
@@ -73,6 +76,7 @@ pub fn hazards(definition: &Definition) -> Vec<Hazard> {
             found.check_dump(spec, &[]);
             found.check_guards(spec);
             found.check_host_network(spec);
+            found.check_labels(spec);
             found.check_placement(spec);
             found.check_probes(spec);
             found.check_database(spec);
@@ -251,6 +255,15 @@ impl Hazards {
                 format!("`{}` limits no address with `network_mode: host`", port.host),
                 "remove `network_mode`; or remove the port, and set the address in the application",
             );
+        }
+    }
+
+    fn check_labels(&mut self, spec: &ContainersSpec) {
+        for label in spec.labels.keys() {
+            if let Some(message) = label_mistake(label, NamePlace::Service) {
+                let cause = Cause::UnreadLabel { label: label.clone() };
+                self.add(cause, "spec.labels", message, RENAME_LABEL);
+            }
         }
     }
 
@@ -470,6 +483,16 @@ mod tests {
 
         assert_eq!(paths("redis", "start-first"), ["spec.update.order"]);
         assert!(paths("redis", "stop-first").is_empty() && paths("web", "start-first").is_empty());
+    }
+
+    #[test]
+    fn a_misspelt_label_is_a_hazard() {
+        for (label, count) in [("io.smr.moveable", 1), ("io.smr.movable", 0)] {
+            let mut definition = service(json!([]));
+            let Spec::Containers(spec, _) = &mut definition.spec else { unreachable!() };
+            spec.labels.insert(label.to_owned(), "/data".to_owned());
+            assert_eq!(hazards(&definition).len(), count, "{label}");
+        }
     }
 
     #[test]

@@ -31,6 +31,7 @@ mod mask;
 mod mobility;
 mod neighbour;
 mod node_volumes;
+mod own_names;
 mod parser;
 mod past_container;
 mod ports;
@@ -100,6 +101,7 @@ pub use mobility::{
 pub use natural::natural_cmp;
 pub use neighbour::{Creator, Neighbour, NeighbourMount, is_anonymous_volume};
 pub use node_volumes::{ListedVolume, NodeVolumes, VolumeSearch, is_directory, is_on_one_node};
+pub use own_names::{NamePlace, is_own_extension, unread_extension, unread_label};
 pub use parser::{
     Document, Parsed, Variable, Variables, ambiguous_mode, field_path, parse, parse_for_removal,
     parse_value, parse_variables, tree,
@@ -118,7 +120,7 @@ pub use release::{Gate, GenerationStatus, Orphan, ProjectRelease, ReleaseState, 
 pub use request_json::parse_request_json;
 pub use role::{Role, UnknownRole};
 pub use route_guards::keep_guards;
-pub use route_label::{ROUTES_LABEL, misplaced_guard, routes_in_label, show_routes_in_label};
+pub use route_label::{ROUTES_LABEL, routes_in_label, show_routes_in_label};
 pub use routes::{
     Exposure, HTTP_PORTS, best_route, is_allowed_target, is_redirect_loop, route_ports,
 };

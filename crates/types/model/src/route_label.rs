@@ -19,7 +19,7 @@ pub const ROUTES_LABEL: &str = "io.smr.routes";
 const MAX_LEN: usize = 16 << 10;
 
 /// Returns an error message if a label looks like the guard of a route, which it cannot be.
-pub fn misplaced_guard(label: &str) -> Option<String> {
+pub(crate) fn misplaced_guard(label: &str) -> Option<String> {
     let rest = label.strip_prefix("io.smr.")?;
     let is_near = rest.starts_with("route")
         || matches!(

@@ -116,11 +116,6 @@ impl Converter<'_> {
         let deployed = service.deploy.as_ref().and_then(|it| it.labels.as_ref());
         let labels =
             || deployed.into_iter().chain(&service.labels).flat_map(|it| it.0.with_values());
-        for (key, label) in labels() {
-            if let Some(message) = smr_model::misplaced_guard(key) {
-                self.error(name, "labels", &label.location, &message, "");
-            }
-        }
         let Some((_, label)) = labels().find(|(name, _)| *name == ROUTES_LABEL) else {
             return Vec::new();
         };

@@ -17,6 +17,43 @@ fn errors(text: &str) -> Vec<String> {
 }
 
 #[test]
+fn a_name_that_seems_meant_for_smr_is_refused_wherever_it_stands() {
+    let service = |fields: &str| format!("services:\n  web: {{image: web, {fields}}}\n");
+    let beside = |more: &str| service("init: true") + more;
+
+    for (text, expected) in [
+        (service("x-route: [a.test]"), "write `x-routes`"),
+        (service("x-stand-by: {every: 5m}"), "write `x-standby`"),
+        (service("deploy: {x-routes: [a.test]}"), "belongs directly in a service"),
+        (service("environment: {x-schedule: '@daily'}"), "belongs directly in a service"),
+        (format!("x-hosts: &hosts [a.test]\n{}", service("x-route: *hosts")), "YAML anchor"),
+        (format!("x-base: &base {{x-job: []}}\n{}", service("<<: *base")), "write `x-jobs`"),
+        (beside("  x-routes: [a.test]"), "belongs directly in a service"),
+        (beside("x-routes: [a.test]"), "belongs directly in a service"),
+        (beside("x-backups: {to: a/b}"), "or at the top level"),
+        (service("labels: [io.smr.route=a.test]"), "resembles `io.smr.routes`"),
+        (service("deploy: {labels: {io.smr.backups.to: a/b}}"), "resembles `io.smr.backup.*`"),
+        (
+            service("volumes: ['data:/data']")
+                + "volumes: {data: {labels: {io.smr.movable: /data}}}",
+            "is read only directly in a service",
+        ),
+    ] {
+        let found = errors(&text);
+        assert!(found.len() == 1 && found[0].contains(expected), "{text}\n{found:?}");
+    }
+
+    for text in [
+        format!("x-routes: &routes [a.test]\n{}", service("x-routes: *routes")),
+        beside("x-jobs: [&nightly {cron: '@daily'}]"),
+        beside("x-logging: {driver: local}\nx-ports: [80]\nx-casaos: {main: web}"),
+        service("x-route: &other [a.test], x-podman: {}, labels: {io.smr.team: shop}"),
+    ] {
+        assert_eq!(errors(&text), [""; 0], "{text}");
+    }
+}
+
+#[test]
 fn what_the_engine_can_do_reaches_the_definition() {
     let gpu = |request: &str| {
         format!("deploy: {{resources: {{reservations: {{devices: [{request}]}}}}}}")

@@ -47,8 +47,8 @@ impl ContainerRequest {
         if label("com.docker.compose.oneoff") == "True" {
             return Ok(());
         }
-        if let Some(message) = self.spec.labels.keys().find_map(|it| smr_model::misplaced_guard(it))
-        {
+        let unread = |name: &String| smr_model::unread_label(name, smr_model::NamePlace::Service);
+        if let Some(message) = self.spec.labels.keys().find_map(unread) {
             return invalid(message);
         }
         let (routes, warnings) =

@@ -81,7 +81,7 @@ fn rewrite_items(node: &Node, items: &[Node], change: fn(&Node) -> Option<Node>)
 
 fn entry(node: &Node, key: &str, text: &str) -> Entry {
     let value = Node::text(node.position, text);
-    Entry { key: key.to_owned(), position: node.position, value }
+    Entry { key: key.to_owned(), position: node.position, value, has_anchor: false }
 }
 
 fn scalar(node: &Node) -> Option<&str> {

@@ -101,6 +101,8 @@ struct Key {
     text: String,
     position: Position,
     plain: bool,
+    /// The number of anchors that the document had before the value of this key.
+    earlier_anchors: usize,
 }
 
 struct Loader<'a> {
@@ -253,7 +255,7 @@ impl Loader<'_> {
             None => self.root = Some(node),
             Some(Inner::List(items)) => items.push(node),
             Some(Inner::Map(map)) => match map.key.take() {
-                None => map.key = Some(Key::new(node)?),
+                None => map.key = Some(Key::new(node, self.anchors.len())?),
                 Some(key) if key.is_merge() => match node.content {
                     Content::List(items) => map.merged.extend(items),
                     _ => map.merged.push(node),
@@ -273,8 +275,14 @@ impl Loader<'_> {
                         }
                         None => {
                             map.seen.insert(key.text.clone(), key.position);
+                            let has_anchor = self.anchors.len() > key.earlier_anchors;
                             let Key { text, position, .. } = key;
-                            map.entries.push(Entry { key: text, position, value: node });
+                            map.entries.push(Entry {
+                                key: text,
+                                position,
+                                value: node,
+                                has_anchor,
+                            });
                         }
                     }
                 }
@@ -300,7 +308,7 @@ impl Loader<'_> {
 }
 
 impl Key {
-    fn new(node: Node) -> Result<Self, SyntaxError> {
+    fn new(node: Node, earlier_anchors: usize) -> Result<Self, SyntaxError> {
         match node.content {
             Content::Scalar { .. } if matches!(node.anomaly, Some(Anomaly::Tag { .. })) => {
                 let hint = "quote strings that begin with `!`".to_owned();
@@ -309,7 +317,9 @@ impl Key {
                     ..syntax_error(node.position, "a mapping key cannot have a tag")
                 })
             }
-            Content::Scalar { text, plain } => Ok(Self { text, position: node.position, plain }),
+            Content::Scalar { text, plain } => {
+                Ok(Self { text, position: node.position, plain, earlier_anchors })
+            }
             _ => Err(syntax_error(node.position, KEY_NOT_STRING)),
         }
     }

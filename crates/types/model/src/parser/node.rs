@@ -50,6 +50,8 @@ pub struct Entry {
     pub position: Position,
     /// Value.
     pub value: Node,
+    /// Whether the value defines a YAML anchor, at any depth.
+    pub has_anchor: bool,
 }
 
 impl Node {
@@ -125,6 +127,7 @@ impl Node {
                         key: key.clone(),
                         position: Position::default(),
                         value: Self::from_json(value),
+                        has_anchor: false,
                     })
                     .collect(),
             ),
