@@ -152,7 +152,7 @@ pub struct Gate {
     pub awaits_steps: bool,
     /// Whether it is a step or a migration, whose previous run must not be cut off.
     pub awaits_previous_run: bool,
-    /// The services whose new generation must be ready.
+    /// The services whose new generation must be ready, and the steps that must have succeeded.
     pub after: BTreeSet<String>,
     /// Why it has failed after taking an orphan's place. It then has no replicas until the next apply.
     #[serde(skip_serializing_if = "Option::is_none")]

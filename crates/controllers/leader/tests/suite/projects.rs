@@ -186,6 +186,61 @@ async fn no_service_gets_new_code_before_the_steps_have_succeeded() {
     assert!(!project.diary().contains(&"+worker:bad".to_owned()), "{:?}", project.diary());
 }
 
+/// Returns the steps that have started, in order.
+fn started_steps(project: &Project) -> Vec<String> {
+    project.diary().into_iter().filter(|it| it.starts_with('+') && it.contains("-pre-")).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn steps_run_in_the_order_of_their_dependencies_and_then_of_the_file() {
+    let project = Project::new().await;
+    let file = |tag| {
+        let needs_db = "restart: never, dependencies: [{group: g, name: db}]";
+        with_step("web", tag, "").replace("restart: never", needs_db)
+            + &with_step("db", tag, "")
+            + &with_step("api", tag, "")
+    };
+
+    for tag in ["1", "2"] {
+        project.ship(&file(tag), ReleaseState::Ready).await;
+        project.wait_for_entry(&format!("+api-pre-1:{tag}"), 1).await;
+        let expected = ["db", "web", "api"].map(|name| format!("+{name}-pre-1:{tag}"));
+        assert!(started_steps(&project).ends_with(&expected), "{:?}", project.diary());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_step_holds_the_next_one_also_if_both_follow_a_service_that_is_not_placed_yet() {
+    let project = Project::new().await;
+    let file = |first, second| {
+        let follows = "restart: never, placement: {strategy: spread, affinity: [containers/g/web]}";
+        (with_step("web", first, "") + &with_step("worker", second, ""))
+            .replace("restart: never", follows)
+    };
+
+    project.ship(&file("bad", "1"), ReleaseState::Failed).await;
+    assert_eq!(started_steps(&project), ["+web-pre-1:bad"]);
+    assert!(project.release().gates.contains_key("worker-pre-1"));
+
+    project.ship(&file("1", "1"), ReleaseState::Ready).await;
+    assert_eq!(started_steps(&project), ["+web-pre-1:bad", "+web-pre-1:1", "+worker-pre-1:1"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_waits_for_a_later_one_that_an_earlier_release_has_started() {
+    let project = Project::new().await;
+    let file = |tag| with_step("web", tag, "") + &with_step("worker", "slow", "");
+    apply(&project.it.control, &file("1")).await;
+    let runs = || project.it.generations("worker-pre-1") == [1] && project.it.is_ready("worker-pre-1");
+    project.it.until("the second step", runs).await;
+
+    apply(&project.it.control, &file("2")).await;
+    let is_held =
+        || project.it.rollout("web-pre-1").is_some_and(|it| it.message.contains("g/worker-pre-1"));
+    project.it.until("the hold", is_held).await;
+    assert_eq!(project.it.generations("web-pre-1"), [1]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_that_a_rollback_skips_releases_nobody() {
     let project = Project::new().await;

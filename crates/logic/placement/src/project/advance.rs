@@ -41,8 +41,10 @@ pub(super) struct ServiceFacts {
     pub(super) has_completed: bool,
     /// Whether a container of an earlier generation runs.
     pub(super) runs_previous: bool,
-    /// Whether it is a job that finds no node until the service that it follows has its new placement.
-    pub(super) awaits_placement: bool,
+    /// Whether a container of any generation runs.
+    pub(super) is_running: bool,
+    /// The service that a step follows, if the step finds no node until that has its new placement.
+    pub(super) awaits_placement_of: Option<String>,
     /// Whether any of its containers may exist. Nodes that are down cannot report a stop, and do not count.
     pub(super) has_reachable_replicas: bool,
     /// Whether any of its generations has succeeded.
@@ -158,9 +160,56 @@ impl Progress<'_> {
         let steps = steps.filter(|_| gate.awaits_steps).cloned();
         let previous_run =
             gate.awaits_previous_run.then(|| self.previous_run_state(name)).flatten();
-        let dependencies = gate.after.iter().filter_map(|dependency| self.wait_for(dependency));
+        let is_step = self.release.steps.contains(name);
+        let dependencies = gate.after.iter().filter_map(|dependency| {
+            if is_step && self.release.steps.contains(dependency) {
+                self.wait_for_earlier_step(dependency)
+            } else {
+                self.wait_for(dependency)
+            }
+        });
 
-        dependencies.chain(steps).chain(previous_run).max()
+        let state = dependencies.chain(steps).chain(previous_run).max();
+        state.or_else(|| is_step.then(|| self.running_step_state(name)).flatten())
+    }
+
+    /// Returns the services that have to be placed before a step of this release finds a node.
+    fn followed_services(&self) -> impl Iterator<Item = String> {
+        let steps = self.release.steps.intersection(&self.release.changed);
+        let started = steps.filter(|step| !self.release.gates.contains_key(*step));
+        started.filter_map(|step| self.service(step)?.awaits_placement_of)
+    }
+
+    /// A step without a node lets the services pass, so that they get placed, but not the next step.
+    /// The exception is a service that moves: its rollout may wait for that next step.
+    fn wait_for_earlier_step(&self, name: &str) -> Option<GateState> {
+        self.wait_for(name).or_else(|| {
+            let has_completed = !self.release.gates.contains_key(name)
+                && self.service(name).is_some_and(|facts| facts.has_completed);
+            let is_moving = |service: String| {
+                self.service(&service)
+                    .is_some_and(|it| it.generation > 1 && it.has_reachable_replicas)
+            };
+
+            (!has_completed && !self.followed_services().any(is_moving))
+                .then(|| self.waiting_for(name))
+        })
+    }
+
+    /// A step that an earlier release has started may still run, wherever it stands in the order.
+    fn running_step_state(&self, name: &str) -> Option<GateState> {
+        self.release.steps.iter().filter(|other| *other != name).find_map(|other| {
+            if self.release.gates.contains_key(other) {
+                self.previous_run_state(other)
+            } else {
+                self.service(other)?.is_running.then(|| self.waiting_for(other))
+            }
+        })
+    }
+
+    fn waiting_for(&self, name: &str) -> GateState {
+        let goal = if self.release.steps.contains(name) { " to complete" } else { "" };
+        GateState::Waiting(format!("waiting for `{}/{name}`{goal}", self.group))
     }
 
     fn steps_state(&self) -> Option<GateState> {
@@ -171,8 +220,7 @@ impl Progress<'_> {
     fn wait_for(&self, name: &str) -> Option<GateState> {
         let label = format!("`{}/{name}`", self.group);
         let is_step = self.release.steps.contains(name);
-        let goal = if is_step { " to complete" } else { "" };
-        let waiting = Some(GateState::Waiting(format!("waiting for {label}{goal}")));
+        let waiting = Some(self.waiting_for(name));
 
         // A large apply takes several transactions, and stores the release in the first.
         let released = self.release.services.get(name).copied().unwrap_or_default();
@@ -183,15 +231,19 @@ impl Progress<'_> {
             return Some(GateState::Failed(format!("{label} was rolled back")));
         }
         // Until its own gate opens, its status may still be that of an earlier attempt.
-        if self.release.gates.contains_key(name) {
-            return waiting;
+        if let Some(gate) = self.release.gates.get(name) {
+            // Behind a step without a node, it cannot start before the services are placed either.
+            let awaits_placement = is_step
+                && !gate.after.is_disjoint(&self.release.steps)
+                && self.followed_services().next().is_some();
+            return waiting.filter(|_| !awaits_placement);
         }
 
         match facts.status.state {
             ReleaseState::Failed | ReleaseState::RolledBack => {
                 Some(GateState::Failed(format!("{label} has failed")))
             }
-            _ if facts.has_completed || facts.awaits_placement => None,
+            _ if facts.has_completed || facts.awaits_placement_of.is_some() => None,
             ReleaseState::Ready if !is_step => None,
             ReleaseState::Monitoring if !is_step && facts.is_checked => None,
             // It becomes ready with its partners, which may be waiting for it.

@@ -169,22 +169,25 @@ impl Controller {
                 status.generation == current.generation && status.state == ReplicaState::Completed
             })
         });
-        let runs_previous = statuses().any(|(assignment, status)| {
+        let running = statuses().filter_map(|(assignment, status)| {
             let is_running = status.is_some_and(|status| {
                 matches!(status.state, ReplicaState::Start | ReplicaState::Running)
                     || status.state.awaits_readiness()
             });
             let is_reachable = assignment.node.is_some_and(|node| self.nodes.is_reachable(node));
-            is_running && is_reachable && assignment.generation < current.generation
+            (is_running && is_reachable).then_some(assignment.generation)
         });
+        let oldest_running = running.min();
 
         let is_placed =
             object.assignments.values().any(|(assignment, _)| assignment.node.is_some());
         let mut reporting_nodes = object.statuses.values().flat_map(BTreeMap::keys);
         let is_reported = reporting_nodes.any(|node| self.nodes.is_reachable(*node));
 
-        let follows = spec.placement.as_ref().is_some_and(|it| !it.affinity.is_empty());
         let lacks_node = statuses().any(|(assignment, _)| assignment.node.is_none());
+        let followed = (spec.placement.as_ref())
+            .filter(|_| lacks_node && current.definition.step_of().is_some())
+            .and_then(|placement| placement.affinity.first()?.rsplit('/').next());
 
         let meta = &current.definition.meta;
         let is_monitored = self.monitored.contains_key(&ServiceKey::new(&meta.group, &meta.name));
@@ -198,9 +201,10 @@ impl Controller {
             is_restart: current.cause == GenerationCause::Restart,
             is_checked: spec.has_readiness_signal(),
             has_completed: has_completed && statuses().next().is_some(),
-            runs_previous,
+            runs_previous: oldest_running.is_some_and(|it| it < current.generation),
+            is_running: oldest_running.is_some(),
             has_reachable_replicas: is_placed || is_reported,
-            awaits_placement: follows && lacks_node && current.definition.step_of().is_some(),
+            awaits_placement_of: followed.map(str::to_owned),
         })
     }
 }

@@ -269,6 +269,19 @@ fn plan_gates(
         is_changed || needs_way || previous.gates.contains_key(name) || is_displaced(previous, name)
     };
     let has_pending_steps = steps().any(|step| release.changed.contains(step.name()));
+    let has_stored_steps = steps().any(|step| step.stored.is_some());
+
+    // Two migrations of one database must not run at once. A step with a gate has waited for those
+    // before it, so the next one need not name them again.
+    let (mut earlier_steps, mut unfinished) = (BTreeMap::new(), Vec::new());
+    for name in ordered_steps(change.members) {
+        if is_pending(name) {
+            earlier_steps.insert(name, std::mem::take(&mut unfinished));
+        }
+        if release.changed.contains(name) {
+            unfinished.push(name);
+        }
+    }
 
     // A service that left the file before its gate opened must never start.
     let mut gates = previous.gates.clone();
@@ -291,12 +304,14 @@ fn plan_gates(
         let after = dependencies.into_iter().filter(|dependency| {
             !is_left_to_nodes && members.contains_key(dependency) && is_pending(dependency)
         });
+        let after = after.chain(earlier_steps.remove(name).unwrap_or_default());
         let gate = Gate {
             awaits_steps: has_pending_steps
                 && is_new_code
                 && !needed_by_steps.contains(name)
                 && !(is_left_to_nodes && depends_on_all_steps),
-            awaits_previous_run: member.stored.is_some() && migrations.contains(name),
+            awaits_previous_run: (member.stored.is_some() && migrations.contains(name))
+                || (has_stored_steps && release.steps.contains(name)),
             after: after.map(str::to_owned).collect(),
             failure: (previous.gates.get(name).and_then(|gate| gate.failure.clone()))
                 .filter(|_| !member.is_changed && !change.author.is_user),
@@ -307,6 +322,32 @@ fn plan_gates(
         }
     }
     gates
+}
+
+/// Returns the steps in the order of the file, except that each comes after all that it depends on,
+/// directly or not. No step then waits for one that cannot start before it.
+fn ordered_steps<'a>(members: &[Member<'a>]) -> Vec<&'a str> {
+    let positions: BTreeMap<&str, usize> =
+        members.iter().enumerate().map(|(position, member)| (member.name(), position)).collect();
+    let is_step = |position: usize| members[position].definition.step_of().is_some();
+
+    // A depth-first search. Each entry says whether its dependencies have been visited.
+    let mut open: Vec<(usize, bool)> =
+        (0..members.len()).rev().filter(|it| is_step(*it)).map(|it| (it, false)).collect();
+    let (mut seen, mut steps) = (BTreeSet::new(), Vec::new());
+
+    while let Some((position, is_expanded)) = open.pop() {
+        let member = &members[position];
+        if is_expanded {
+            steps.extend(is_step(position).then(|| member.name()));
+        } else if seen.insert(position) {
+            let dependencies: BTreeSet<usize> =
+                member.dependencies().filter_map(|(name, _)| positions.get(name).copied()).collect();
+            open.push((position, true));
+            open.extend(dependencies.into_iter().rev().map(|it| (it, false)));
+        }
+    }
+    steps
 }
 
 /// Returns these services and all that they depend on, directly or not.
