@@ -9,11 +9,14 @@ use std::{
 };
 
 use smr_cli_runtime::{error::Error, settings::Settings, temp_dir::private_temp_dir};
-use smr_model::{ObjectKey, ObjectRef};
+use smr_client::Client;
+use smr_model::{Definition, Feature, ObjectKey, ObjectRef};
 use smr_pack::read_text;
-use smr_wire::ApplyQuery;
+use smr_wire::{ApiError, ApplyQuery, ApplyResponse, Code, FieldChange, Object};
 
-use super::{DONE, Outcome, inspect::fetch, names::resolve_key};
+use super::{
+    DONE, Outcome, apply::change_line, inspect::fetch, names::resolve_key, nodes::require_feature,
+};
 
 /// Opens the definition as YAML, applies the edited text and prints the new definition.
 pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
@@ -37,19 +40,74 @@ pub(crate) async fn run(settings: &Settings, resource: &ObjectRef) -> Outcome {
     if let Err(err) = check_same_identity(&key, &after) {
         return Err(Error::EditRejected { path: file, source: Box::new(err) });
     }
-    let query = ApplyQuery { source: Some(file.display().to_string()), ..ApplyQuery::default() };
-    match client.apply(&query, after).await {
+    match write_back(settings, &client, &object, &file, &after).await {
         Ok(response) => {
             for warning in response.warnings {
                 settings.printer.note(format_args!("warning: {}", warning.message));
             }
             discard(&file);
         }
-        Err(err) => return Err(Error::EditRejected { path: file, source: Box::new(err.into()) }),
+        Err(err) => return Err(Error::EditRejected { path: file, source: Box::new(err) }),
     }
     let object = fetch(&client, &key, false).await?;
     settings.printer.json(&object.definition)?;
     Ok(DONE)
+}
+
+/// Applies the edited text, unless the stored definition is no longer the one that was read.
+async fn write_back(
+    settings: &Settings,
+    client: &Client,
+    read: &Object,
+    file: &Path,
+    text: &str,
+) -> Result<ApplyResponse, Error> {
+    /// The cluster also rewrites an object without changing its definition, as for a new data key.
+    const MAX_ATTEMPTS: usize = 3;
+
+    let key = &read.key;
+    let knows_revisions = match require_feature(client, Feature::SafeDefaults, "edit").await {
+        Ok(()) => true,
+        Err(Error::Client(err)) if err.code() == Some(Code::Conflict) => false,
+        Err(err) => return Err(err),
+    };
+
+    let mut attempts = 0;
+    loop {
+        let current = fetch(client, key, key.kind.is_confidential()).await?;
+        if current.definition != read.definition {
+            settings.printer.note(format_args!("{key} was changed while you edited it:"));
+            for line in change_lines(read, &current) {
+                settings.printer.note(format_args!("  {line}"));
+            }
+            let hint =
+                format!("run `smrctl edit {key}` again, and copy your changes from that file");
+            let message = "it would undo that change".to_owned();
+            return Err(ApiError::new(Code::Conflict, message).hint(hint).into());
+        }
+
+        let mut query =
+            ApplyQuery { source: Some(file.display().to_string()), ..ApplyQuery::default() };
+        if knows_revisions {
+            query.if_unchanged =
+                format!("{}/{}/{}@{}", key.kind, key.group, key.name, current.revision);
+        }
+
+        attempts += 1;
+        match client.apply(&query, text.to_owned()).await {
+            Err(err) if err.code() == Some(Code::Conflict) && attempts < MAX_ATTEMPTS => {}
+            result => return Ok(result?),
+        }
+    }
+}
+
+/// Describes how a definition has changed, without confidential values.
+fn change_lines(before: &Object, after: &Object) -> Vec<String> {
+    let decode = |it: &Object| serde_json::from_value::<Definition>(it.definition.clone()).ok();
+    let Some((before, after)) = decode(before).zip(decode(after)) else { return Vec::new() };
+
+    let changes = smr_model::diff(&before, &after).into_iter().map(FieldChange::from);
+    changes.map(|change| change_line(&change, false)).collect()
 }
 
 /// Rejects a changed identity, which would create a second object and leave the first unchanged.
@@ -136,6 +194,29 @@ mod tests {
             let kept = Error::EditRejected { path: "kept".into(), source: Box::new(err) };
             assert_eq!(kept.exit_code(), 1);
         }
+    }
+
+    #[test]
+    fn a_colleagues_change_is_shown_without_the_values_of_variables() {
+        let object = |spec: serde_json::Value| {
+            let meta = serde_json::json!({"group": "shop", "name": "web"});
+            Object {
+                key: ObjectKey::new(smr_model::Kind::Containers, "shop", "web"),
+                definition: serde_json::json!({"kind": "containers", "meta": meta, "spec": spec}),
+                generation: 1,
+                revision: 1,
+                created: jiff::Timestamp::UNIX_EPOCH,
+                updated: jiff::Timestamp::UNIX_EPOCH,
+                service_addresses: Default::default(),
+            }
+        };
+        let before = object(serde_json::json!({"image": "web", "replicas": 2}));
+        let after =
+            object(serde_json::json!({"image": "web", "replicas": 3, "envs": ["MAIL=hunter2"]}));
+
+        let shown = change_lines(&before, &after).join("\n");
+        assert!(shown.contains("~ spec.replicas: 2 -> 3") && shown.contains("MAIL="), "{shown}");
+        assert!(!shown.contains("hunter2"), "{shown}");
     }
 
     #[test]

@@ -273,6 +273,21 @@ export const brief = (value) => {
   return text.length > 200 ? `${text.slice(0, 200)}...` : text;
 };
 
+/** Returns the lines that only one of two texts has, the removed ones first. @param {string} before @param {string} after */
+export function lineChanges(before, after) {
+  const only = (/** @type {string} */ text, /** @type {string} */ other) => {
+    /** @type {Map<string, number>} */
+    const unmatched = new Map();
+    for (const line of other.split("\n")) unmatched.set(line, (unmatched.get(line) ?? 0) + 1);
+    return text.split("\n").filter((line) => {
+      const count = unmatched.get(line) ?? 0;
+      unmatched.set(line, count - 1);
+      return count <= 0;
+    });
+  };
+  return [...only(before, after).map((line) => ({ line, isAdded: false })), ...only(after, before).map((line) => ({ line, isAdded: true }))];
+}
+
 /**
  * Explains why a signed-in page gets no data. Returns "" while it is live or still connecting.
  * @param {{live: boolean, hasOpened: boolean, at: number, retry: number}} stream @param {boolean} atNode

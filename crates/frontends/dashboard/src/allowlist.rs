@@ -27,7 +27,7 @@ const RULES: &[(&Route, &[&str])] = &[
     (&endpoints::TRACE_NETWORK.route, &[]),
     (&endpoints::GET_HEALTH.route, &[]),
     (&endpoints::GET_USAGE.route, &["history", "of"]),
-    (&endpoints::APPLY.route, &["source", "dry_run", "confirmed"]),
+    (&endpoints::APPLY.route, &["source", "dry_run", "confirmed", "if_unchanged"]),
     (&endpoints::PLAN_PLACEMENT.route, &["source", "stale"]),
     (&endpoints::PATCH_OBJECT.route, &["prefix"]),
     (&endpoints::DELETE_OBJECT.route, &["prefix"]),

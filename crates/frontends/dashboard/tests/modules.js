@@ -7,7 +7,7 @@ import { path, read, withQuery } from "./address.js";
 import { points, processors, together } from "./curve.js";
 import { alertState, certificateState, delivery, needs, uncertainty } from "./health.js";
 import { pattern, plain } from "./log.js";
-import { canScale, gitopsTree, matches, natural, nodeState, ranges, reuse, size, splitAtCode, streamProblem, withAbove, workloadState, workloads } from "./model.js";
+import { canScale, gitopsTree, lineChanges, matches, natural, nodeState, ranges, reuse, size, splitAtCode, streamProblem, withAbove, workloadState, workloads } from "./model.js";
 import { condensed, incidents, lines } from "./past.js";
 import { portText, publishedPorts, routeUrl } from "./published.js";
 
@@ -239,4 +239,10 @@ test("a crash loop is one incident, and each change is one", () => {
 test("only pairs of backticks mark code", () => {
   assert.deepEqual(splitAtCode("no `a` in `<b>`"), ["no ", "a", " in ", "<b>", ""]);
   assert.deepEqual(splitAtCode("`a` and a ` alone"), ["", "a", " and a ` alone"]);
+});
+
+test("a colleague's change is shown as the lines that differ", () => {
+  assert.deepEqual(lineChanges("a\nreplicas: 1\nb", "a\nreplicas: 3\nb\nb"), [
+    { line: "replicas: 1", isAdded: false }, { line: "replicas: 3", isAdded: true }, { line: "b", isAdded: true },
+  ]);
 });

@@ -14,6 +14,7 @@ mod endpoint;
 pub mod endpoints;
 mod error;
 mod exec;
+mod field_change;
 mod gitops;
 mod history;
 mod http_routes;

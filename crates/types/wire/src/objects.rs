@@ -120,6 +120,10 @@ pub struct ApplyQuery {
     /// With `project`: its services whose profiles are inactive, separated by commas. They are not removed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub inactive: String,
+    /// For an edit: the object that was read and its revision, as `KIND/GROUP/NAME@REVISION`. The apply fails with
+    /// `conflict` if the object has another revision by now.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub if_unchanged: String,
     /// The Git commit of the files, which the release records.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,

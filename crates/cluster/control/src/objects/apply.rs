@@ -10,7 +10,8 @@ use serde_json::Value;
 use smr_keyspace::PROJECT_NAMES;
 use smr_model::{Definition, ObjectKey};
 use smr_planning::{
-    Actor, Answers, ApplyPlan, ApplyRequest, Attempt, Home, MAX_ATTEMPTS, TxnPart, to_value,
+    Actor, Answers, ApplyPlan, ApplyRequest, Attempt, Home, MAX_ATTEMPTS, Precondition, TxnPart,
+    to_value,
 };
 use smr_wire::{ApplyAction, ApplyQuery, ApplyResponse, ApplyResult};
 
@@ -234,7 +235,26 @@ impl<'a> ObjectsHandle<'a> {
             let message = format!("the number {mode} is the file mode 0{mode:o}");
             return Err(Error::invalid(key, "", message, format!("write \"0{mode}\" in quotes")));
         }
-        self.control.strict_barrier().await?;
+
+        self.control
+            .update(&key.to_string(), async |tx| {
+                match self.try_patch(key, patch, dry_run, actor).await {
+                    Err(Error::Contended { .. }) => Err(tx.retry()),
+                    result => result,
+                }
+            })
+            .await
+    }
+
+    /// One attempt of [`patch`](Self::patch). It writes the whole definition back, so it fails if the
+    /// object has changed since it was read.
+    async fn try_patch(
+        self,
+        key: &ObjectKey,
+        patch: &Value,
+        dry_run: bool,
+        actor: &Actor,
+    ) -> Result<ApplyResponse, Error> {
         let stored =
             self.control.object(key).await?.ok_or_else(|| Error::NoObject { key: key.clone() })?;
         let mut value = to_value(&stored.definition);
@@ -260,6 +280,7 @@ impl<'a> ObjectsHandle<'a> {
 
         let request = ApplyRequest {
             parse_warnings: Some(warnings),
+            preconditions: vec![Precondition::Revision(key.clone(), stored.revision)],
             dry_run,
             ..ApplyRequest::new(definitions)
         };

@@ -1,7 +1,7 @@
 //! Decodes an apply from the control API's body and query.
 
-use smr_model::{DirectoryMount, Kind, ObjectKey};
-use smr_planning::{ApplyRequest, ComposeInput, Home, OrphanPolicy};
+use smr_model::{Definition, DirectoryMount, Kind, ObjectKey};
+use smr_planning::{ApplyRequest, ComposeInput, Home, OrphanPolicy, Precondition};
 use smr_wire::ApplyQuery;
 
 use crate::{Error, images::builds, objects::documents::Documents};
@@ -30,7 +30,7 @@ pub fn decode_apply(body: &str, source: &str, query: &ApplyQuery) -> Result<Appl
 ///
 /// # Errors
 /// An invalid parameter.
-pub fn with_query(request: ApplyRequest, query: &ApplyQuery) -> Result<ApplyRequest, Error> {
+pub fn with_query(mut request: ApplyRequest, query: &ApplyQuery) -> Result<ApplyRequest, Error> {
     let is_commit =
         query.commit.len() <= 64 && query.commit.bytes().all(|it| it.is_ascii_hexdigit());
     if !is_commit {
@@ -42,6 +42,9 @@ pub fn with_query(request: ApplyRequest, query: &ApplyQuery) -> Result<ApplyRequ
         let value = format!("{} bytes", query.origin.len());
         let allowed = format!("at most {MAX_ORIGIN_BYTES} bytes");
         return Err(Error::Parameter { name: "origin", value, allowed });
+    }
+    if !query.if_unchanged.is_empty() {
+        request.preconditions.push(read_revision(&query.if_unchanged, &request.definitions)?);
     }
 
     let services = split_list(&query.compose_services).filter_map(|service| {
@@ -70,5 +73,22 @@ pub fn with_query(request: ApplyRequest, query: &ApplyQuery) -> Result<ApplyRequ
         ignores_pull_failures: query.ignore_pull_failures || query.dry_run,
         is_from_files: true,
         ..request
+    })
+}
+
+/// Decodes `if_unchanged`. It must name one of the definitions, because it would protect no other object.
+fn read_revision(text: &str, definitions: &[Definition]) -> Result<Precondition, Error> {
+    let precondition = text.rsplit_once('@').and_then(|(object, revision)| {
+        let is_named = |it: &ObjectKey| format!("{}/{}/{}", it.kind, it.group, it.name) == object;
+        let key = definitions.iter().map(Definition::key).find(is_named)?;
+        Some(Precondition::Revision(key, revision.parse().ok()?))
+    });
+
+    precondition.ok_or_else(|| Error::Parameter {
+        name: "if_unchanged",
+        value: text.to_owned(),
+        allowed:
+            "`KIND/GROUP/NAME@REVISION` of one of the definitions; an edit cannot rename its object"
+                .to_owned(),
     })
 }

@@ -3,7 +3,7 @@
 use smr_keyspace::OBJECTS;
 use smr_model::{Definition, Kind, ObjectKey, ReplicaKey};
 use smr_placement::release::RollbackCause;
-use smr_planning::{Actor, Answers, ApplyRequest, DecryptedObject};
+use smr_planning::{Actor, Answers, ApplyRequest, DecryptedObject, Precondition};
 use smr_state::Revision;
 use smr_wire::{ApplyAction, RestartResponse};
 
@@ -77,13 +77,33 @@ impl ReleasesHandle<'_> {
         ignores_pull_failures: bool,
         actor: &Actor,
     ) -> Result<RestartResponse, Error> {
-        self.control.strict_barrier().await?;
         let key = ObjectKey::new(Kind::Containers, group, name);
-        let stored = self.require_object(&key).await?;
+        self.control
+            .update(&key.to_string(), async |tx| {
+                match self.try_new_images(&key, ignores_pull_failures, actor).await {
+                    Err(Error::Contended { .. }) => Err(tx.retry()),
+                    result => result,
+                }
+            })
+            .await
+    }
+
+    /// One attempt of [`restart_with_new_images`](Self::restart_with_new_images). A registry can take
+    /// seconds, and the definitions that were read before must not undo an apply of that time.
+    async fn try_new_images(
+        self,
+        key: &ObjectKey,
+        ignores_pull_failures: bool,
+        actor: &Actor,
+    ) -> Result<RestartResponse, Error> {
+        let stored = self.require_object(key).await?;
         let owner = stored.definition.meta.owner.clone();
         let steps = self.control.planner().stored_steps(&stored.definition)?;
-        let definitions: Vec<_> =
-            [stored].into_iter().chain(steps).map(|it| it.definition).collect();
+        let (preconditions, definitions): (Vec<_>, Vec<_>) = [stored]
+            .into_iter()
+            .chain(steps)
+            .map(|it| (Precondition::Revision(it.key(), it.revision), it.definition))
+            .unzip();
         let (digests, warnings) = self
             .control
             .images()
@@ -95,8 +115,8 @@ impl ReleasesHandle<'_> {
                 ignores_pull_failures,
             )
             .await?;
-        let replicas = self.control.replicas().replicas_of(&key, &definitions[0].spec)?;
-        let request = ApplyRequest { owner, ..ApplyRequest::new(definitions) };
+        let replicas = self.control.replicas().replicas_of(key, &definitions[0].spec)?;
+        let request = ApplyRequest { owner, preconditions, ..ApplyRequest::new(definitions) };
         let done = self
             .control
             .objects()

@@ -5,7 +5,7 @@ use serde_json::json;
 use smr_control::Error;
 use smr_keyspace::{NAMES, SERVICE_ADDRESSES};
 use smr_model::{Kind, ObjectKey, Owner};
-use smr_wire::{ApplyAction, Code, ObjectQuery};
+use smr_wire::{ApplyAction, ApplyQuery, Code, ObjectQuery};
 
 fn key(kind: Kind, name: &str) -> ObjectKey {
     ObjectKey::new(kind, "g", name)
@@ -158,6 +158,43 @@ async fn secrets_are_encrypted_masked_and_revealed_on_request() {
         it.objects().get(&s, true).await.unwrap().definition["spec"]["data"]["password"],
         "hunter3"
     );
+}
+
+#[tokio::test]
+async fn an_edit_is_refused_once_its_object_has_changed() {
+    let it = control().await;
+    let a = key(Kind::Configuration, "a");
+    let edit = async |value: &str, if_unchanged: String| {
+        let query = ApplyQuery { if_unchanged, ..ApplyQuery::default() };
+        let request = smr_control::decode_apply(&configuration("a", value), "a.yaml", &query)?;
+        it.objects().apply_request(request, &kim()).await
+    };
+    edit("first", String::new()).await.unwrap();
+    let read = format!("configuration/g/a@{}", it.objects().get(&a, true).await.unwrap().revision);
+
+    edit("colleague", read.clone()).await.unwrap();
+    assert_eq!(edit("late", read).await.unwrap_err().code(), Code::Conflict);
+    for invalid in ["configuration/g/b@1", "configuration/g/a", "configuration/g/a@x"] {
+        assert_eq!(edit("late", invalid.to_owned()).await.unwrap_err().code(), Code::BadRequest);
+    }
+    let stored = it.objects().get(&a, true).await.unwrap();
+    assert_eq!(stored.definition["spec"]["data"]["k"], "colleague");
+}
+
+#[tokio::test]
+async fn concurrent_patches_keep_each_others_changes() {
+    let it = control().await;
+    let (a, user) = (key(Kind::Configuration, "a"), kim());
+    it.objects().apply(&configuration("a", "one"), "a.yaml", false, &user).await.unwrap();
+
+    let add = async |name: &str| {
+        let patch = json!({"spec": {"data": {name: "added"}}});
+        it.objects().patch(&a, &patch, false, &user).await.unwrap();
+    };
+    tokio::join!(add("b"), add("c"), add("d"));
+
+    let data = it.objects().get(&a, true).await.unwrap().definition["spec"]["data"].clone();
+    assert_eq!(data, json!({"k": "one", "b": "added", "c": "added", "d": "added"}));
 }
 
 #[tokio::test]

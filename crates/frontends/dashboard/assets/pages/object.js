@@ -2,14 +2,14 @@
 
 import { remove } from "../actions.js";
 import { h } from "../dom.js";
-import { brief } from "../model.js";
 import { answered, button, choose, command, field, link, losses, problem, to } from "../parts.js";
+import { brief, lineChanges } from "../model.js";
 import { prose } from "../prose.js";
 import { api, may } from "../session.js";
 import { ask, changed, outdated, versions } from "../store.js";
 import { volumeTable } from "./volumes.js";
 
-/** The current edit. @type {{of: string, text: string, was: string, result?: Api.ApplyResponse, plan?: Api.PlacementPlan, error?: any, busy: boolean, timer?: any}} */
+/** The current edit. `was` is the stored text that it began with. @type {{of: string, text: string, was: string, result?: Api.ApplyResponse, plan?: Api.PlacementPlan, error?: any, busy: boolean, timer?: any}} */
 let draft = { of: "", text: "", was: "", busy: false };
 
 /** @param {import("../address.js").Address} address */
@@ -26,7 +26,7 @@ export function object({ kind = "", group = "", name = "" }) {
 export function definition(kind, group, name, version, owner) {
   const path = `objects/${[kind, group, name].map(encodeURIComponent).join("/")}`;
   const edits = new URLSearchParams(location.search).get("edit") === "1" && may("change");
-  const answer = ask(path, edits ? "editing" : version, { accept: "application/yaml" });
+  const answer = ask(path, version, { accept: "application/yaml" });
   return h("div", { class: "definition" }, answered(answer, (/** @type {string} */ text) => edits
     ? editor(path, text, () => button("Cancel", () => { draft.of = ""; choose({ edit: "" }); }))
     : [
@@ -39,7 +39,10 @@ export function definition(kind, group, name, version, owner) {
 
 /** @param {string} of @param {string} text @param {() => import("../dom.js").Child} cancel */
 export function editor(of, text, cancel) {
-  if (draft.of !== of) draft = { of, text, was: of === "new" ? "" : text, busy: false };
+  // Until the user types, the editor follows the stored definition.
+  const isBehind = () => of !== "new" && text !== draft.was;
+  if (draft.of !== of || (isBehind() && draft.text === draft.was && !draft.busy)) draft = { of, text, was: of === "new" ? "" : text, busy: false };
+  const conflicts = isBehind() && !draft.busy;
   const edited = (/** @type {any} */ event) => {
     draft.text = event.target.value;
     clearTimeout(draft.timer);
@@ -54,6 +57,7 @@ export function editor(of, text, cancel) {
   return h("div", { class: "editor" },
     h("label", null, h("span", { class: "unseen" }, "Definition (YAML)"), h("textarea", { value: draft.text, spellcheck: "false", autocomplete: "off", oninput: edited, rows: "28" })),
     h("div", { class: "effect", role: "status" },
+      conflicts && conflict(text),
       h("h2", null, "Preview"),
       draft.error && problem(draft.error),
       !draft.error && draft.result && changes.length === 0 && h("p", null, "No changes."),
@@ -64,7 +68,31 @@ export function editor(of, text, cancel) {
       losses(draft.result?.losses),
       effects.length > 0 && h("p", null, `Replicas: ${effects.join(", ")}.`),
       (draft.result?.warnings ?? []).map((it) => h("p", { class: "notice" }, prose(it.message))),
-      h("div", { class: "buttons" }, cancel(), button(draft.busy ? "Working..." : "Apply", apply, { class: "main", disabled: draft.busy || changes.length === 0 || Boolean(draft.error) }))));
+      h("div", { class: "buttons" }, cancel(), button(draft.busy ? "Working..." : "Apply", apply, { class: "main", disabled: draft.busy || conflicts || changes.length === 0 || Boolean(draft.error) }))));
+}
+
+/** Shows what someone else has changed since the edit began. @param {string} stored */
+function conflict(stored) {
+  const accept = () => {
+    Object.assign(draft, { was: stored, result: undefined, plan: undefined, error: undefined });
+    tryOut();
+  };
+  return h("div", { class: "problem", role: "alert" },
+    h("strong", null, "This object was changed while you edited it."),
+    lineChanges(draft.was, stored).map(({ line, isAdded }) =>
+      h("div", { class: "field" }, h(isAdded ? "ins" : "del", null, h("code", null, `${isAdded ? "+" : "-"} ${line}`)))),
+    h("p", null, "Your text would undo that. Copy the change into it, and continue. The preview then lists all that still differs."),
+    h("div", { class: "buttons" }, button("Continue", accept)));
+}
+
+/** Returns the parameter with which an apply fails if the edited object changes before it. */
+async function ifUnchanged() {
+  const { of, was } = draft;
+  if (of === "new") return "";
+  // In this order, a change between the two reads shows in the text or fails the apply.
+  const { key, revision } = await api(of);
+  if (await api(of, { accept: "application/yaml" }) !== was) throw { code: "conflict", message: "nothing was applied, because the object has changed" };
+  return `&if_unchanged=${encodeURIComponent(`${key.kind}/${key.group}/${key.name}@${revision}`)}`;
 }
 
 const YAML = { method: "POST", type: "application/yaml" };
@@ -85,13 +113,16 @@ async function apply() {
   draft.busy = true;
   changed();
   try {
-    const { results } = await api(`apply?source=definition&confirmed=${draft.result?.confirmation ?? ""}`, { ...YAML, body: draft.text });
+    const body = draft.text;
+    const confirmed = draft.result?.confirmation ?? "";
+    const { results } = await api(`apply?source=definition&confirmed=${confirmed}${await ifUnchanged()}`, { ...YAML, body });
     const [{ key }] = results;
     draft = { of: "", text: "", was: "", busy: false };
     history.replaceState(null, "", to(key.kind, key.group, key.name));
     outdated();
   } catch (error) {
     draft.error = error;
+    outdated();
   }
   draft.busy = false;
   changed();
