@@ -235,6 +235,24 @@ fn a_standby_takes_over_only_if_it_is_recent_and_the_writer_has_stopped() {
 }
 
 #[test]
+fn a_standby_with_an_unapplied_update_shows_that_and_may_still_be_asked_to_take_over() {
+    let mut keyspace = Keyspace::new(1, "standby: {}");
+    keyspace.lead();
+    keyspace.complete_run();
+    let stored = keyspace.plan(|plan| plan.copies_of(&db(1)).unwrap().remove(0));
+    keyspace.plan(|plan| plan.report_unapplied(&stored, "no space".into()).unwrap());
+    keyspace.lead();
+    let copy = keyspace.plan(|plan| plan.copies_of(&db(1)).unwrap().remove(0).copy);
+    assert_eq!(copy.failover_error().map(ToString::to_string).as_deref(), Some("no space"));
+    assert!(copy.accepts_passes());
+
+    keyspace.put(&HEALTH.key(1), &json!({"state": "down", "since": keyspace.now()}));
+    keyspace.plan(|plan| plan.fail_over(&db(1)).unwrap());
+    keyspace.check_standby(None);
+    assert_eq!(keyspace.data_node(1), 2);
+}
+
+#[test]
 fn an_unreadable_fence_blocks_all_data_until_the_node_has_caught_up() {
     let mut keyspace = Keyspace::new(1, "");
     let mut fences = Fences::new(vec![None]);

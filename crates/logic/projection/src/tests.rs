@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use smr_keyspace::{LINK_REPORTS, MEMBERS, NODES};
+use serde_json::{Value, json};
+use smr_keyspace::{COPIES, LINK_REPORTS, MEMBERS, NODES};
 use smr_model::ReplicaKey;
 use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, Txn};
 
@@ -10,11 +11,12 @@ use crate::{Digests, Error, Frame, Row, Source, Worker, Write, admit, row::bucke
 
 const WORKER: u64 = 7;
 
-struct EmptyKeyspace;
+/// Answers every query with these rows.
+struct Rows(Vec<KeyValue>);
 
-impl Source for EmptyKeyspace {
+impl Source for Rows {
     fn rows(&self, _: KeyRange) -> Result<Vec<KeyValue>, Error> {
-        Ok(Vec::new())
+        Ok(self.0.clone())
     }
 
     fn references(&self, _: &ReplicaKey, _: u64, _: u64) -> Result<BTreeSet<String>, Error> {
@@ -23,9 +25,13 @@ impl Source for EmptyKeyspace {
 }
 
 fn admitted(txn: Txn) -> Result<Txn, Error> {
+    admitted_on(&Rows(Vec::new()), txn)
+}
+
+fn admitted_on(source: &Rows, txn: Txn) -> Result<Txn, Error> {
     let pools = || Err(Error::Unavailable("no pools".to_owned()));
     let networks = &BTreeSet::new();
-    let worker = Worker { id: WORKER, name: "w", networks, pools: &pools, source: &EmptyKeyspace };
+    let worker = Worker { id: WORKER, name: "w", networks, pools: &pools, source };
     admit(Write::try_from(txn)?, worker)
 }
 
@@ -48,6 +54,28 @@ fn foreign_rows_leases_reads_and_comparisons_of_values_are_refused() {
         Txn::new().when(Compare::value(NODES.path(WORKER), CmpOp::Equal, "guess")),
     ] {
         assert!(matches!(admitted(txn.clone()), Err(Error::Refused(_))), "{txn:?}");
+    }
+}
+
+#[test]
+fn a_worker_may_report_an_unapplied_update_but_not_start_a_failover() {
+    let key = COPIES.key((ReplicaKey::new("g", "db", 1), WORKER)).as_str().to_owned();
+    let since = "2026-01-01T00:00:00Z";
+    let mut copy = json!({"state": "standby", "since": since, "set": {}});
+    let value = copy.to_string().into_bytes();
+    let rows = Rows(vec![KeyValue { key: key.clone(), value, ..KeyValue::default() }]);
+    let failed = json!({"failed": "no space"});
+    for (state, expected) in [
+        (json!("requested"), Value::Null),
+        (json!("passed"), Value::Null),
+        (failed.clone(), failed),
+    ] {
+        copy["check"] = json!({"since": since, "by": "", "state": state});
+        let txn = admitted_on(&rows, Txn::new().then(Op::put(key.as_str(), copy.to_string())));
+        let txn = txn.unwrap();
+        let [Op::Put(put)] = &txn.then[..] else { panic!("{txn:?}") };
+        let stored: Value = serde_json::from_slice(&put.value).unwrap();
+        assert_eq!(stored["check"]["state"], expected);
     }
 }
 

@@ -79,7 +79,7 @@ pub struct VolumeCopy {
     /// After a rename, the replica under whose name its node keeps the journal until the next update.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renamed_from: Option<ReplicaKey>,
-    /// The last request to fail over to it.
+    /// The last request to fail over to it. Its node also stores a failed one for an update that it cannot apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<FailoverCheck>,
     /// The volumes that its node has seen deleted. The leader takes them out of the record.
@@ -169,7 +169,7 @@ impl VolumeCopy {
         self.state == CopyState::Standby && self.check.is_some() && self.failover_error().is_none()
     }
 
-    /// Returns why the last failover to it did not happen.
+    /// Returns why the last failover to it did not happen, or why its last update is not applied.
     pub fn failover_error(&self) -> Option<&MaskedText> {
         match &self.check.as_ref()?.state {
             CheckState::Failed(error) => Some(error),

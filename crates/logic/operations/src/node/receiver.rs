@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use smr_keyspace::{COPIES, MEMBERS};
-use smr_model::{CheckState, CopyState, MaskedText, ReplicaKey, Task, VolumeCopy};
+use smr_model::{CheckState, CopyState, FailoverCheck, MaskedText, ReplicaKey, Task, VolumeCopy};
 
 use crate::{
     plan::{Plan, Result},
@@ -107,6 +107,16 @@ impl Plan<'_> {
             check.state = error.map_or(CheckState::Passed, CheckState::Failed);
         }
         self.put(&stored.row_key(), &copy);
+        Ok(())
+    }
+
+    /// Reports that a standby has a committed update which it cannot apply. As after a failed check, it
+    /// is listed with that error until an update is complete or a failover verifies it.
+    pub fn report_unapplied(&mut self, stored: &StoredCopy, error: MaskedText) -> Result {
+        self.guard_value(&stored.row_key(), &stored.copy)?;
+        let state = CheckState::Failed(error);
+        let check = Some(FailoverCheck { since: self.now, by: String::new(), state });
+        self.put(&stored.row_key(), &VolumeCopy { check, ..stored.copy.clone() });
         Ok(())
     }
 

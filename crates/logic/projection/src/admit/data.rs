@@ -1,15 +1,15 @@
 //! What a worker may report about the data and the copies that it has.
 
 use smr_keyspace::RowKey;
-use smr_model::{CheckState, CopyState, VolumeCopy, VolumeData};
+use smr_model::{CheckState, CopyState, FailoverCheck, VolumeCopy, VolumeData};
 use smr_state::Txn;
 
 use super::{MAX_VALUE_BYTES, Worker, parse, refused_key};
 use crate::Error;
 
 impl Worker<'_> {
-    /// A worker may finish with a copy, answer a check, and report deleted volumes. It must not start a
-    /// failover, which would bring it the replica.
+    /// A worker may finish with a copy, answer a check, and report deleted volumes or an update that it
+    /// cannot apply. It must not start a failover, which would bring it the replica.
     pub(super) fn admit_copy(
         self,
         key: &RowKey<VolumeCopy>,
@@ -25,13 +25,21 @@ impl Worker<'_> {
                 let VolumeCopy { check: answer, deleted, .. } = parse(key, value)?;
                 copy.deleted
                     .extend(deleted.into_iter().filter(|source| copy.set.has_source(source)));
-                if let (Some(check), Some(answer)) = (&mut copy.check, answer)
-                    && check.state == CheckState::Requested
-                {
-                    check.state = match answer.state {
-                        CheckState::Failed(error) => CheckState::Failed(error.truncated(1000)),
-                        state => state,
-                    };
+                let is_idle_standby = copy.state == CopyState::Standby && !copy.is_taking_over();
+                match (copy.check.as_mut(), answer) {
+                    (Some(check), Some(answer)) if check.state == CheckState::Requested => {
+                        check.state = match answer.state {
+                            CheckState::Failed(error) => CheckState::Failed(error.truncated(1000)),
+                            state => state,
+                        };
+                    }
+                    (_, Some(FailoverCheck { since, state: CheckState::Failed(error), .. }))
+                        if is_idle_standby =>
+                    {
+                        let state = CheckState::Failed(error.truncated(1000));
+                        copy.check = Some(FailoverCheck { since, by: String::new(), state });
+                    }
+                    _ => {}
                 }
                 key.put(&copy)
             }
