@@ -10,7 +10,9 @@ use crate::{
 };
 
 /// The largest header, and the most data after one.
-const MAX_BYTES: usize = 1 << 20;
+pub(crate) const MAX_BYTES: usize = 1 << 20;
+/// The two lengths and the checksum.
+const PREFIX_BYTES: usize = 12;
 
 /// Applying the frames of an update again, after any part of them, gives the same trees.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +52,28 @@ pub(crate) fn malformed(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the stream is malformed: {what}"))
 }
 
+/// Only the frame with the extended attributes of an entry grows with the data.
+pub(crate) fn too_many_attributes() -> io::Error {
+    io::Error::other("its extended attributes take more than 1 MiB; remove some of them")
+}
+
+/// Returns the length of the complete frames at the start of a stream.
+pub fn whole_frames(stream: &[u8]) -> usize {
+    let length = |at: usize| Some(u32::from_le_bytes(*stream.get(at..)?.first_chunk()?) as usize);
+    let next = |&start: &usize| {
+        let end = start + PREFIX_BYTES + length(start)? + length(start + 4)?;
+        (end <= stream.len()).then_some(end)
+    };
+    std::iter::successors(Some(0), next).last().unwrap_or_default()
+}
+
+/// Returns the frame that ends a listing which has failed. A broken stream would not tell the sender why.
+pub fn failure_frame(why: &str) -> io::Result<Vec<u8>> {
+    let mut frame = Vec::new();
+    Frame::Failed(format!("{why:.1000}")).write(&[], &mut frame)?;
+    Ok(frame)
+}
+
 fn checksum(header: &[u8], data: &[u8]) -> u32 {
     let mut sum = crc32fast::Hasher::new();
     sum.update(header);
@@ -60,6 +84,9 @@ fn checksum(header: &[u8], data: &[u8]) -> u32 {
 impl Frame {
     pub(crate) fn write(&self, data: &[u8], output: &mut dyn Write) -> io::Result<()> {
         let header = postcard::to_stdvec(self).map_err(io::Error::other)?;
+        if header.len() > MAX_BYTES {
+            return Err(too_many_attributes());
+        }
         let numbers = [header.len() as u32, data.len() as u32, checksum(&header, data)];
         output.write_all(numbers.map(u32::to_le_bytes).as_flattened())?;
         output.write_all(&header)?;

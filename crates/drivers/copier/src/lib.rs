@@ -12,12 +12,14 @@ mod image;
 mod receiver;
 mod sender;
 mod socket;
+mod space;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod writer;
 
 use std::{
+    fmt,
     fs::{self, File},
     io::{self, BufReader, BufWriter, Read, Write},
     path::{Path, PathBuf},
@@ -26,7 +28,9 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use crate::space::Measure;
 pub use crate::{
+    frame::{failure_frame, whole_frames},
     image::Image,
     socket::{CONNECTED, LISTENING},
 };
@@ -114,8 +118,35 @@ pub enum Report {
     },
     /// A device, which is not copied.
     Skipped(String),
+    /// Why a committed update is not in the trees. Its journal stays, for another attempt.
+    Unapplied(String),
     /// Why it gives up.
     Failed(String),
+    /// Why a sender gives up, if the cause is at the receiver.
+    ReceiverFailed(String),
+}
+
+/// An error of the sender whose cause is at the receiver.
+#[derive(Debug)]
+struct ReceiverError(String);
+
+impl fmt::Display for ReceiverError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for ReceiverError {}
+
+fn at_receiver(why: impl fmt::Display) -> io::Error {
+    io::Error::other(ReceiverError(why.to_string()))
+}
+
+fn failure_report(error: io::Error) -> Report {
+    match error.downcast::<ReceiverError>() {
+        Ok(ReceiverError(why)) => Report::ReceiverFailed(why),
+        Err(error) => Report::Failed(error.to_string()),
+    }
 }
 
 /// The bytes of files in one pass.
@@ -135,22 +166,32 @@ impl Task {
         output: &mut dyn Write,
         report: &mut dyn FnMut(Report),
     ) -> io::Result<()> {
+        self.run_on(&space::measure, input, output, report)
+    }
+
+    fn run_on(
+        &self,
+        measure: Measure<'_>,
+        input: &mut dyn Read,
+        output: &mut dyn Write,
+        report: &mut dyn FnMut(Report),
+    ) -> io::Result<()> {
         let lock = File::create(self.state.join("lock"))?;
         lock.try_lock().map_err(|_| io::Error::other("another pass is in progress"))?;
         match &self.command {
             Command::LastUpdate => sender::last_update(self, output),
             Command::List { update, journals } => {
-                // A broken stream would not tell the sender why.
-                receiver::list(self, update, *journals, output)
-                    .or_else(|error| frame::Frame::Failed(error.to_string()).write(&[], output))
+                receiver::list(self, measure, update, *journals, output, report)
             }
-            Command::Learn => sender::learn(self, input),
+            Command::Learn => sender::learn(self, measure, input),
             Command::Send { commit, spools } => {
-                sender::send(self, commit.as_deref(), *spools, output, report)
+                sender::send(self, measure, commit.as_deref(), *spools, output, report)
             }
             Command::SendSpool => sender::send_spool(self, output),
-            Command::Receive { journals } => receiver::receive(self, *journals, input),
-            Command::Recover => receiver::recover(self),
+            Command::Receive { journals } => {
+                receiver::receive(self, measure, *journals, input, report)
+            }
+            Command::Recover => receiver::recover(self, report),
             Command::Clear => receiver::clear(self),
             Command::Estimate => sender::estimate(self, report),
         }?;
@@ -198,7 +239,7 @@ pub fn main(task: Option<&str>) -> ExitCode {
     };
     run().map_or_else(
         |error| {
-            report(Report::Failed(error.to_string()));
+            report(failure_report(error));
             ExitCode::FAILURE
         },
         |()| ExitCode::SUCCESS,

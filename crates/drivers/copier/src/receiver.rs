@@ -7,17 +7,18 @@ use std::{
 };
 
 use crate::{
-    BUFFER_BYTES, Root, Task,
+    BUFFER_BYTES, Report, Root, Task,
     frame::{Frame, cut_off},
     hashes::{self, BLOCK_BYTES, Blocks, Hash, PAGE_BLOCKS, PAGE_BYTES, ZEROS},
     remove,
-    tree::{self, Kind, SpaceGuard},
+    space::{self, Measure, SpaceGuard},
+    tree::{self, Kind},
     writer::Writer,
 };
 
-/// The passes of an update that is not complete.
+/// The passes of an update that is not complete. The listing that they build on creates it.
 const JOURNAL: &str = "journal";
-/// Those of one that is complete, until it is applied.
+/// Those of one that is complete, until it is applied or a later one replaces it.
 const COMMITTED: &str = "committed";
 /// The names of the trees that it is for. Its frames have only their positions.
 const ROOTS: &str = "roots";
@@ -64,9 +65,11 @@ fn children(root: &Root) -> io::Result<Vec<PathBuf>> {
 
 pub(crate) fn list(
     task: &Task,
+    measure: Measure<'_>,
     update: &str,
     journals: bool,
     output: &mut dyn Write,
+    report: &mut dyn FnMut(Report),
 ) -> io::Result<()> {
     let directory = directory(task)?;
     for root in &task.roots {
@@ -85,8 +88,12 @@ pub(crate) fn list(
         File::create(claim)?;
     }
     remove(&directory.join(JOURNAL))?;
-    // What cannot be applied is listed as it is, and so gets repaired.
-    if !journals || apply_committed(task, &directory).is_err() {
+    if journals {
+        // What cannot be applied is listed as it is, and so gets repaired. Up to that commit, the
+        // earlier journal is the only way to complete trees.
+        let _ = apply_committed(task, &directory, report);
+        File::create(directory.join(JOURNAL))?;
+    } else {
         remove(&directory.join(COMMITTED))?;
     }
     sync_directory(&directory)?;
@@ -113,51 +120,89 @@ pub(crate) fn list(
             }
         }
     }
-    let spare = task.roots.iter().map(|it| tree::spare_bytes(&it.path)).sum::<io::Result<u64>>()?;
-    Frame::Ready { is_current, capacity: spare + scan.bytes }.write(&[], output)
+    let capacity = space::spare_bytes(&task.roots, measure)?.saturating_add(scan.bytes);
+    Frame::Ready { is_current, capacity }.write(&[], output)
 }
 
-pub(crate) fn receive(task: &Task, journals: bool, input: &mut dyn Read) -> io::Result<()> {
+pub(crate) fn receive(
+    task: &Task,
+    measure: Measure<'_>,
+    journals: bool,
+    input: &mut dyn Read,
+    report: &mut dyn FnMut(Report),
+) -> io::Result<()> {
     let directory = directory(task)?;
-    if task.roots.iter().filter_map(|it| claim_file(&directory, it)).any(|it| !it.exists()) {
+    let claims = task.roots.iter().filter_map(|it| claim_file(&directory, it));
+    if claims.chain(journals.then(|| directory.join(JOURNAL))).any(|it| !it.exists()) {
         return Err(io::Error::other("a pass came before the listing"));
     }
     if !journals {
-        return apply(task, &directory, input, false);
+        return apply(task, &directory, input, Some(measure));
     }
-    let file = File::options().create(true).append(true).open(directory.join(JOURNAL))?;
+    match store_pass(task, measure, &directory, input) {
+        Ok(true) => apply_committed(task, &directory, report),
+        Ok(false) => Ok(()),
+        Err(error) => {
+            // Nothing continues it, and it may be what fills the disk.
+            let _ = remove(&directory.join(JOURNAL));
+            Err(error)
+        }
+    }
+}
+
+fn read_journal(path: &Path) -> io::Result<BufReader<File>> {
+    Ok(BufReader::with_capacity(BUFFER_BYTES, File::open(path)?))
+}
+
+/// Adds a pass to the journal. Returns whether it was the last one, and the update is committed.
+fn store_pass(
+    task: &Task,
+    measure: Measure<'_>,
+    directory: &Path,
+    input: &mut dyn Read,
+) -> io::Result<bool> {
+    let path = directory.join(JOURNAL);
+    let file = File::options().append(true).open(&path)?;
     let (mut journal, mut buffer) = (BufWriter::with_capacity(BUFFER_BYTES, file), Vec::new());
-    let mut space = SpaceGuard::default();
+    let mut guard = SpaceGuard::new(directory, measure);
     let commits = loop {
         let (frame, data) = Frame::read(input, &mut buffer)?.ok_or_else(cut_off)?;
-        space.take(&directory, data.len())?;
+        guard.take(data.len())?;
         frame.write(data, &mut journal)?;
         if let Frame::End { commit, .. } = frame {
             break commit.is_some();
         }
     };
-    let journal = journal.into_inner()?;
-    journal.sync_all()?;
+    journal.into_inner()?.sync_all()?;
     if !commits {
-        return Ok(());
+        return Ok(false);
     }
+
     // After the commit, there is no way back to the previous update.
-    for root in &task.roots {
-        if tree::spare_bytes(&root.path)? < journal.metadata()?.len() {
-            return Err(tree::no_space());
-        }
+    space::check_journal(&task.roots, measure, &mut read_journal(&path)?)?;
+    let names = root_names(task);
+    if !fs::read_to_string(directory.join(ROOTS)).is_ok_and(|it| it == names) {
+        // A crash must not leave an earlier journal with the names of other trees.
+        remove(&directory.join(COMMITTED))?;
+        sync_directory(directory)?;
+        write_synced(&directory.join(ROOTS), &names)?;
     }
-    write_synced(&directory.join(ROOTS), &root_names(task))?;
-    fs::rename(directory.join(JOURNAL), directory.join(COMMITTED))?;
-    sync_directory(&directory)?;
-    apply_committed(task, &directory)
+    fs::rename(path, directory.join(COMMITTED))?;
+    sync_directory(directory).map(|()| true)
 }
 
-/// Applies one pass, or with `is_journal` all passes up to the commit.
-fn apply(task: &Task, directory: &Path, input: &mut dyn Read, is_journal: bool) -> io::Result<()> {
+/// Applies one pass, and keeps out of the reserve. Without `measure`, it applies all passes of a
+/// committed journal, which may use the reserve.
+fn apply(
+    task: &Task,
+    directory: &Path,
+    input: &mut dyn Read,
+    measure: Option<Measure<'_>>,
+) -> io::Result<()> {
     remove(&directory.join(APPLIED))?;
     sync_directory(directory)?;
-    let (mut writer, mut buffer) = (Writer::new(&task.roots), Vec::new());
+    let is_journal = measure.is_none();
+    let (mut writer, mut buffer) = (Writer::new(&task.roots, measure), Vec::new());
     let (expected, commit) = loop {
         match Frame::read(input, &mut buffer)?.ok_or_else(cut_off)? {
             (Frame::End { commit: None, .. }, _) if is_journal => {}
@@ -181,28 +226,39 @@ fn apply(task: &Task, directory: &Path, input: &mut dyn Read, is_journal: bool) 
     sync_directory(directory)
 }
 
-fn apply_committed(task: &Task, directory: &Path) -> io::Result<()> {
+fn apply_committed(
+    task: &Task,
+    directory: &Path,
+    report: &mut dyn FnMut(Report),
+) -> io::Result<()> {
     let path = directory.join(COMMITTED);
     if path.exists() {
-        // Older versions have not written that file.
-        let roots = directory.join(ROOTS);
-        if roots.exists() && fs::read_to_string(roots)? != root_names(task) {
-            return Err(io::Error::other("its last update was for other volumes"));
+        if let Err(error) = apply_journal(task, directory, &path) {
+            let why = format!(
+                "its last update is stored, but cannot be applied: {error}; the next update or failover tries again"
+            );
+            report(Report::Unapplied(why.clone()));
+            return Err(io::Error::new(error.kind(), why));
         }
-        apply(
-            task,
-            directory,
-            &mut BufReader::with_capacity(BUFFER_BYTES, File::open(&path)?),
-            true,
-        )?;
         remove(&path)?;
     }
     sync_directory(directory)
 }
 
-pub(crate) fn recover(task: &Task) -> io::Result<()> {
+fn apply_journal(task: &Task, directory: &Path, journal: &Path) -> io::Result<()> {
+    // Older versions have not written that file.
+    let roots = directory.join(ROOTS);
+    if roots.exists() && fs::read_to_string(roots)? != root_names(task) {
+        return Err(io::Error::other("it was for other volumes"));
+    }
+    apply(task, directory, &mut read_journal(journal)?, None)
+}
+
+pub(crate) fn recover(task: &Task, report: &mut dyn FnMut(Report)) -> io::Result<()> {
     let directory = directory(task)?;
-    apply_committed(task, &directory)?;
+    // The committed update may need its space.
+    remove(&directory.join(JOURNAL))?;
+    apply_committed(task, &directory, report)?;
     let missing = || io::Error::other("the copy is incomplete, or was changed or deleted");
     applied(&directory, digest(task)?).map(drop).ok_or_else(missing)
 }

@@ -16,11 +16,12 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    BUFFER_BYTES, Progress, Report, Root, Task,
+    BUFFER_BYTES, Progress, Report, Root, Task, at_receiver,
     frame::{Frame, cut_off, malformed},
-    hashes::{self, BLOCK_BYTES, Blocks, Hash, LaterPages, PAGE_BYTES, ZEROS},
+    hashes::{self, BLOCK_BYTES, Blocks, Hash, LaterPages, PAGE_BYTES, Page, ZEROS},
     remove,
-    tree::{self, Attributes, Entry, Kind, Name, SpaceGuard},
+    space::{Budget, DISK_BLOCK_BYTES, Measure},
+    tree::{self, Attributes, Entry, Kind, Name},
 };
 
 /// Timestamps of files lag behind the clock.
@@ -89,20 +90,26 @@ pub(crate) fn last_update(task: &Task, output: &mut dyn Write) -> io::Result<()>
     output.write_all(Files::new(task)?.load().unwrap_or_default().update.as_bytes())
 }
 
-pub(crate) fn learn(task: &Task, input: &mut dyn Read) -> io::Result<()> {
+pub(crate) fn learn(task: &Task, measure: Measure<'_>, input: &mut dyn Read) -> io::Result<()> {
     let files = Files::new(task)?;
+    remove(&files.spool)?;
     let (mut before, mut buffer) = (files.take()?, Vec::new());
     let (mut listed, mut last) = (State { boot: boot(), ..State::default() }, None);
-    let mut space = SpaceGuard::default();
+    let mut budget = Budget::default();
+    // The block of the disk that has got the last page of the last file.
+    let mut last_block = None;
     loop {
-        match Frame::read(input, &mut buffer)?.ok_or_else(cut_off)?.0 {
+        let read = Frame::read(input, &mut buffer).and_then(|it| it.ok_or_else(cut_off));
+        match read.map_err(at_receiver)?.0 {
             Frame::Listed(name, kind, links) => {
                 tree::path(&task.roots, &name)?;
                 if last.replace(name.clone()).is_none() {
                     before = None;
                     remove(&files.pages)?;
                     fs::create_dir(&files.pages)?;
+                    budget = Budget::new(&measure(&files.pages)?);
                 }
+                last_block = None;
                 let attributes = Attributes::default();
                 let entry = Entry { kind, size: u64::MAX, attributes, links, version: None };
                 listed.entries.insert(name, (entry, Vec::new()));
@@ -110,7 +117,10 @@ pub(crate) fn learn(task: &Task, input: &mut dyn Read) -> io::Result<()> {
             Frame::Hashes(number, page) => {
                 let name = last.as_ref().ok_or_else(|| malformed("hashes have no file"))?;
                 let page = hashes::padded(&page);
-                space.take(&files.pages, 0)?;
+                let block = number / (DISK_BLOCK_BYTES / size_of::<Page>() as u64);
+                if number > 0 && last_block.replace(block) != Some(block) {
+                    budget.take(DISK_BLOCK_BYTES, "the hashes of the large files")?;
+                }
                 match listed.entries.get_mut(name).filter(|_| number == 0) {
                     Some((_, first)) => *first = hashes::trimmed(&page).to_vec(),
                     None => LaterPages::open(&files.pages, name, None)?.write(number, &page)?,
@@ -121,9 +131,7 @@ pub(crate) fn learn(task: &Task, input: &mut dyn Read) -> io::Result<()> {
                 let state = state.ok_or_else(|| malformed("the listing is missing"))?;
                 return files.save(&State { capacity, ..state });
             }
-            Frame::Failed(why) => {
-                return Err(io::Error::other(format!("on the target: {why:.400}")));
-            }
+            Frame::Failed(why) => return Err(at_receiver(format!("{why:.1000}"))),
             _ => return Err(malformed("a frame does not belong in a listing")),
         }
     }
@@ -131,12 +139,33 @@ pub(crate) fn learn(task: &Task, input: &mut dyn Read) -> io::Result<()> {
 
 pub(crate) fn send(
     task: &Task,
+    measure: Measure<'_>,
     commit: Option<&str>,
     spools: bool,
     output: &mut dyn Write,
     report: &mut dyn FnMut(Report),
 ) -> io::Result<()> {
-    let (files, roots) = (Files::new(task)?, &task.roots[..]);
+    let files = Files::new(task)?;
+    if !spools {
+        return send_pass(&task.roots, &files, commit, output, report);
+    }
+    let spool = Spool(File::create(&files.spool)?, Budget::new(&measure(&task.state)?));
+    let mut spool = BufWriter::with_capacity(BUFFER_BYTES, spool);
+    let sent = send_pass(&task.roots, &files, commit, &mut spool, report);
+    if sent.is_err() {
+        // The service may need that space.
+        let _ = remove(&files.spool);
+    }
+    sent
+}
+
+fn send_pass(
+    roots: &[Root],
+    files: &Files,
+    commit: Option<&str>,
+    output: &mut dyn Write,
+    report: &mut dyn FnMut(Report),
+) -> io::Result<()> {
     let mut state = files.take()?.ok_or_else(|| io::Error::other("the last pass has failed"))?;
     if commit.is_none() {
         state.synced_at = now();
@@ -145,21 +174,18 @@ pub(crate) fn send(
     let scan = tree::scan(roots, report)?;
     if scan.bytes > state.capacity {
         let [needed, capacity] = [scan.bytes, state.capacity].map(|it| it / 1_000_000);
-        return Err(io::Error::other(format!(
-            "the data has {needed} MB, and the target has room for {capacity} MB"
+        return Err(at_receiver(format!(
+            "the data has {needed} MB, and the disk has room for {capacity} MB; free some space, or use another node"
         )));
     }
     let is_exact = |root: &Root| {
         rustix::fs::statfs(&root.path)
             .is_ok_and(|it| EXACT_FILE_SYSTEMS.contains(&(it.f_type as u32)))
     };
-    let mut spool = spools.then(|| File::create(&files.spool)).transpose()?.map(|file| {
-        BufWriter::with_capacity(BUFFER_BYTES, Spool(file, &files.pages, SpaceGuard::default()))
-    });
     let mut pass = Pass {
         roots,
         pages: &files.pages,
-        output: spool.as_mut().map_or(output, |it| it),
+        output,
         report,
         trusted_before: if roots.iter().all(is_exact) {
             state.synced_at - SLACK_SECONDS
@@ -184,11 +210,11 @@ pub(crate) fn send(
 }
 
 /// A file that does not fill the disk of the service.
-struct Spool<'a>(File, &'a Path, SpaceGuard);
+struct Spool(File, Budget);
 
-impl Write for Spool<'_> {
+impl Write for Spool {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.2.take(self.1, bytes.len())?;
+        self.1.take(bytes.len() as u64, "the changes that are read during the pause")?;
         self.0.write(bytes)
     }
 

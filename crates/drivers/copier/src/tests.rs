@@ -1,6 +1,9 @@
 //! The copier on generated trees, with rsync as the judge. Owners need root.
 
+mod disks;
+
 use std::{
+    cell::{Cell, RefCell},
     ffi::OsStr,
     fs::{self, File, Permissions},
     io,
@@ -15,22 +18,50 @@ use std::{
 use fastrand::Rng;
 use tempfile::TempDir;
 
-use crate::{Command, Root, Task};
+use crate::{
+    Command, Report, Root, Task, failure_frame, failure_report,
+    frame::Frame,
+    space::{Disk, Space},
+    tree::Attributes,
+    writer::unchecked_ancestors,
+};
+
+/// What the copier is told about the disk, so that it does not matter how full the real one is.
+const ROOMY: Disk = Disk {
+    device: 1,
+    block_bytes: 4096,
+    size: Space { bytes: 1_000_000_000, inodes: 100_000 },
+    available: Space { bytes: 900_000_000, inodes: 90_000 },
+    free_bytes: 900_000_000,
+};
 
 /// A tree and the state of its copier.
-struct End(TempDir);
+struct End {
+    directory: TempDir,
+    disk: Cell<Disk>,
+    reports: RefCell<Vec<Report>>,
+}
 
 impl End {
+    fn blank() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        Self { directory, disk: Cell::new(ROOMY), reports: RefCell::default() }
+    }
+
     fn new() -> Self {
-        let end = Self(tempfile::tempdir().unwrap());
-        for name in ["tree", "state"] {
-            fs::create_dir(end.0.path().join(name)).unwrap();
+        let end = Self::blank();
+        for path in [end.tree(), end.state()] {
+            fs::create_dir(path).unwrap();
         }
         end
     }
 
     fn tree(&self) -> PathBuf {
-        self.0.path().join("tree")
+        self.directory.path().join("tree")
+    }
+
+    fn state(&self) -> PathBuf {
+        self.directory.path().join("state")
     }
 
     fn run_claiming(
@@ -41,9 +72,11 @@ impl End {
     ) -> io::Result<Vec<u8>> {
         let roots =
             vec![Root { path: self.tree(), name: "data".into(), claim: claim.map(Into::into) }];
-        let (task, mut output) =
-            (Task { command, roots, state: self.0.path().join("state"), socket: None }, Vec::new());
-        task.run(&mut input, &mut output, &mut drop).map(|()| output)
+        let task = Task { command, roots, state: self.state(), socket: None };
+        let measure = |_: &Path| io::Result::Ok(self.disk.get());
+        let mut report = |it: Report| self.reports.borrow_mut().push(it);
+        let mut output = Vec::new();
+        task.run_on(&measure, &mut input, &mut output, &mut report).map(|()| output)
     }
 
     fn run(&self, command: Command, input: &[u8]) -> io::Result<Vec<u8>> {
@@ -63,9 +96,12 @@ impl End {
     }
 
     fn duplicate(&self) -> Self {
-        let copy = Self(tempfile::tempdir().unwrap());
-        let status =
-            Program::new("cp").arg("-a").arg(self.0.path().join(".")).arg(copy.0.path()).status();
+        let copy = Self::blank();
+        let status = Program::new("cp")
+            .arg("-a")
+            .arg(self.directory.path().join("."))
+            .arg(copy.directory.path())
+            .status();
         assert!(status.unwrap().success());
         copy
     }
@@ -182,7 +218,7 @@ fn only_changed_blocks_are_sent_and_holes_stay_holes() {
     }
     assert!(fs::metadata(to.tree().join("big")).unwrap().blocks() * 512 < 21 << 20);
     // A sender that has forgotten everything needs only the hashes.
-    fs::remove_dir_all(from.0.path().join("state/sender")).unwrap();
+    fs::remove_dir_all(from.state().join("sender")).unwrap();
     assert!(from.open(&to, false) < 10_000 && from.pass(None).len() < 1000);
 }
 
@@ -227,7 +263,7 @@ fn a_standby_is_one_complete_update_wherever_the_next_one_is_interrupted() {
             for part in [first, second] {
                 let _ = torn.run(Command::Receive { journals: false }, part);
             }
-            fs::write(torn.0.path().join("state/receiver/committed"), &journal).unwrap();
+            fs::write(torn.state().join("receiver/committed"), &journal).unwrap();
             torn.run(Command::Recover, &[]).unwrap();
             assert_eq!(from.differences(&torn), "", "seed {seed}, after {end} bytes");
         }
@@ -249,8 +285,10 @@ fn files_of_someone_else_are_neither_replaced_nor_cleared() {
     let (from, to) = (End::new(), End::new());
     fs::write(to.tree().join("foreign"), "data").unwrap();
     let run = |command, input: &[u8]| to.run_claiming(Some("mine"), command, input);
-    let listing = run(Command::List { update: String::new(), journals: false }, &[]).unwrap();
-    assert!(from.run(Command::Learn, &listing).unwrap_err().to_string().contains("other files"));
+    let error = run(Command::List { update: String::new(), journals: false }, &[]).unwrap_err();
+    let error = from.run(Command::Learn, &failure_frame(&error.to_string()).unwrap()).unwrap_err();
+    let report = failure_report(error);
+    assert!(matches!(report, Report::ReceiverFailed(why) if why.contains("other files")));
     run(
         Command::Receive { journals: false },
         &frame(&[&[0][..], &name(b"0/foreign")].concat(), b""),
@@ -258,6 +296,38 @@ fn files_of_someone_else_are_neither_replaced_nor_cleared() {
     .unwrap_err();
     run(Command::Clear, &[]).unwrap();
     assert!(to.tree().join("foreign").exists());
+}
+
+#[test]
+fn attributes_that_no_receiver_would_read_are_not_sent() {
+    let write = |count| {
+        let extended = vec![(b"user.stream".to_vec(), vec![7; 64 << 10]); count];
+        let frame = Frame::Attributes(b"0/a".to_vec(), Attributes::default(), extended);
+        let mut stream = Vec::<u8>::new();
+        (frame.write(&[], &mut stream), stream)
+    };
+    let (_, stream) = write(15);
+    assert!(Frame::read(&mut &stream[..], &mut Vec::new()).unwrap().is_some());
+    let (written, stream) = write(16);
+    assert!(written.unwrap_err().to_string().contains("extended attributes") && stream.is_empty());
+}
+
+#[test]
+fn only_the_directories_below_the_checked_ones_are_checked() {
+    let name = "0/a/bc/d/file";
+    for (checked, expected) in [
+        ("", "0/a 0/a/bc 0/a/bc/d"),
+        ("1/a/bc", "0/a 0/a/bc 0/a/bc/d"),
+        ("0/a/b", "0/a/bc 0/a/bc/d"),
+        ("0/a/bcd", "0/a/bc 0/a/bc/d"),
+        ("0/a/bc", "0/a/bc/d"),
+        ("0/a/bc/other", "0/a/bc/d"),
+        ("0/a/bc/d/file/below", ""),
+    ] {
+        let ends = unchecked_ancestors(name.as_bytes(), checked.as_bytes());
+        let found: Vec<_> = ends.into_iter().map(|end| &name[..end]).collect();
+        assert_eq!(found.join(" "), expected, "{checked}");
+    }
 }
 
 fn frame(header: &[u8], data: &[u8]) -> Vec<u8> {
@@ -287,7 +357,7 @@ fn a_faulty_sender_changes_nothing_outside_the_tree() {
         b"",
     ];
     let (to, mut random) = (End::new(), Rng::with_seed(1));
-    let outside = to.0.path().join("outside");
+    let outside = to.directory.path().join("outside");
     fs::create_dir(&outside).unwrap();
     fs::write(outside.join("file"), "untouched").unwrap();
     let look = || {
@@ -388,7 +458,7 @@ fn a_journal_is_applied_only_to_the_volumes_that_it_was_made_for() {
     from.open(&to, true);
     let pass = from.pass(Some("1"));
     to.run(Command::Receive { journals: true }, &pass).unwrap();
-    let state = to.0.path().join("state");
+    let state = to.state();
     fs::write(state.join("receiver/committed"), pass).unwrap();
     let roots = vec![Root { path: other.tree(), name: "added".into(), claim: None }];
     let task = Task { command: Command::Recover, roots, state, socket: None };

@@ -21,14 +21,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Report, Root,
-    frame::malformed,
+    frame::{MAX_BYTES, malformed, too_many_attributes},
     hashes::{self, Hash, ZEROS},
 };
 
 /// The longest path, a little below the kernel's `PATH_MAX`.
 const MAX_NAME_BYTES: usize = 4000;
-/// The share of a disk that stays free, and the most bytes that this means.
-const RESERVE: (u64, u64) = (20, 10 << 30);
 
 /// The position of a root, and the path below it: `0/base/1`. A directory sorts before its entries.
 pub(crate) type Name = Vec<u8>;
@@ -114,23 +112,22 @@ fn unless_gone<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 
 /// Returns the path of a name, which may come from the other end.
 pub(crate) fn path(roots: &[Root], name: &[u8]) -> io::Result<PathBuf> {
-    let mut parts = name.split(|it| *it == b'/');
-    let root = root(roots, parts.next()).ok_or_else(|| malformed("a name has no root"))?;
+    let root = &roots[position(roots, name)?].path;
     if name.len() > MAX_NAME_BYTES {
         return Err(io::Error::other(format!("its path has more than {MAX_NAME_BYTES} bytes")));
     }
-    let mut path = root.path.clone();
-    for part in parts {
-        if matches!(part, b"" | b"." | b"..") {
-            return Err(malformed("a name leaves its directory"));
-        }
-        path.push(OsStr::from_bytes(part));
+    let Some(below) = name.splitn(2, |it| *it == b'/').nth(1) else { return Ok(root.clone()) };
+    if below.split(|it| *it == b'/').any(|part| matches!(part, b"" | b"." | b"..")) {
+        return Err(malformed("a name leaves its directory"));
     }
-    Ok(path)
+    Ok(root.join(OsStr::from_bytes(below)))
 }
 
-fn root<'r>(roots: &'r [Root], position: Option<&[u8]>) -> Option<&'r Root> {
-    roots.get(str::from_utf8(position?).ok()?.parse::<usize>().ok()?)
+/// Returns the position of the root of a name.
+pub(crate) fn position(roots: &[Root], name: &[u8]) -> io::Result<usize> {
+    let first = name.split(|it| *it == b'/').next().and_then(|it| str::from_utf8(it).ok());
+    let position = first.and_then(|it| it.parse::<usize>().ok());
+    position.filter(|it| *it < roots.len()).ok_or_else(|| malformed("a name has no root"))
 }
 
 pub(crate) fn parent(name: &[u8]) -> Option<&[u8]> {
@@ -138,9 +135,8 @@ pub(crate) fn parent(name: &[u8]) -> Option<&[u8]> {
 }
 
 fn display(roots: &[Root], name: &[u8]) -> String {
-    let (position, rest) =
-        name.split_at(name.iter().position(|it| *it == b'/').unwrap_or(name.len()));
-    let root = root(roots, Some(position)).map_or("", |it| &it.name);
+    let rest = &name[name.iter().position(|it| *it == b'/').unwrap_or(name.len())..];
+    let root = position(roots, name).map_or("", |it| roots[it].name.as_str());
     format!("`{root}{:.200}`", String::from_utf8_lossy(rest).escape_debug().to_string())
 }
 
@@ -235,43 +231,21 @@ pub(crate) fn extended_attributes(
     buffer: &mut [u8],
 ) -> io::Result<ExtendedAttributes> {
     let mut all = Vec::new();
+    let mut bytes = 0;
     for name in attribute_names(path, buffer)? {
-        match rustix::fs::lgetxattr(path, &name[..], &mut *buffer) {
-            Err(Errno::NODATA | Errno::NOENT | Errno::NOTDIR) => {}
-            length => all.push((name, buffer[..length?].to_vec())),
+        let length = match rustix::fs::lgetxattr(path, &name[..], &mut *buffer) {
+            Err(Errno::NODATA | Errno::NOENT | Errno::NOTDIR) => continue,
+            length => length?,
+        };
+        bytes += length;
+        if bytes > MAX_BYTES {
+            return Err(too_many_attributes());
         }
+        all.push((name, buffer[..length].to_vec()));
     }
     Ok(all)
 }
 
 pub(crate) fn sync(roots: &[Root]) -> io::Result<()> {
     roots.iter().try_for_each(|root| Ok(rustix::fs::syncfs(File::open(&root.path)?)?))
-}
-
-/// Returns the bytes that may still be written to the disk of a path.
-pub(crate) fn spare_bytes(path: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(path)?;
-    let reserve = (disk.f_blocks * disk.f_frsize / RESERVE.0).min(RESERVE.1);
-    let has_inodes = disk.f_files == 0 || disk.f_favail > disk.f_files / RESERVE.0;
-    Ok(if has_inodes { (disk.f_bavail * disk.f_frsize).saturating_sub(reserve) } else { 0 })
-}
-
-/// Keeps writes from filling a disk, without asking the kernel before each.
-#[derive(Default)]
-pub(crate) struct SpaceGuard(u64);
-
-impl SpaceGuard {
-    pub(crate) fn take(&mut self, path: &Path, bytes: usize) -> io::Result<()> {
-        // An empty file takes up space too.
-        let bytes = bytes as u64 + 4096;
-        if self.0 < bytes {
-            self.0 = spare_bytes(path)?.min(8 << 20);
-        }
-        self.0 = self.0.checked_sub(bytes).ok_or_else(no_space)?;
-        Ok(())
-    }
-}
-
-pub(crate) fn no_space() -> io::Error {
-    io::Error::new(io::ErrorKind::StorageFull, "less than 5 % of the disk would be free")
 }

@@ -20,7 +20,8 @@ use crate::{
     frame::{Frame, malformed},
     hashes::BLOCK_BYTES,
     remove,
-    tree::{self, Attributes, ExtendedAttributes, Kind, Name, SpaceGuard},
+    space::{Measure, SpaceGuard},
+    tree::{self, Attributes, ExtendedAttributes, Kind, Name},
 };
 
 /// How much of a file is handed to the disk at once.
@@ -32,14 +33,24 @@ pub(crate) struct Writer<'a> {
     checked: Name,
     /// The last file, with its name and size.
     file: Option<(File, Name, u64)>,
-    /// For each root.
-    space: Vec<SpaceGuard>,
+    /// For each root, if the reserve applies.
+    space: Vec<SpaceGuard<'a>>,
     buffer: Vec<u8>,
 }
 
+/// Returns the lengths of the names between a root and `name`, except for `checked` and those above it.
+/// Checking all of them for each entry would take cubic time in a deep tree.
+pub(crate) fn unchecked_ancestors(name: &[u8], checked: &[u8]) -> Vec<usize> {
+    let shared = name.iter().zip(checked.iter().chain(b"/")).take_while(|(a, b)| a == b).count();
+    let root = name.iter().position(|it| *it == b'/').unwrap_or(name.len());
+    (shared.max(root + 1)..name.len()).filter(|at| name[*at] == b'/').collect()
+}
+
 impl<'a> Writer<'a> {
-    pub(crate) fn new(roots: &'a [Root]) -> Self {
-        let space = roots.iter().map(|_| SpaceGuard::default()).collect();
+    /// Without `measure`, it writes until a disk is full.
+    pub(crate) fn new(roots: &'a [Root], measure: Option<Measure<'a>>) -> Self {
+        let guard = |root: &'a Root| Some(SpaceGuard::new(&root.path, measure?));
+        let space = roots.iter().filter_map(guard).collect();
         Self { roots, checked: Name::new(), file: None, space, buffer: vec![0; 64 << 10] }
     }
 
@@ -57,9 +68,8 @@ impl<'a> Writer<'a> {
     }
 
     fn take_space(&mut self, name: &[u8], bytes: usize) -> io::Result<()> {
-        let root = tree::path(self.roots, name.split(|it| *it == b'/').next().unwrap_or_default())?;
-        let position = self.roots.iter().position(|it| it.path == root).unwrap_or_default();
-        self.space[position].take(&root, bytes)
+        let position = tree::position(self.roots, name)?;
+        self.space.get_mut(position).map_or(Ok(()), |it| it.take(bytes))
     }
 
     /// Returns the path of a name, once all above it are directories and so no symbolic links. When a
@@ -69,8 +79,7 @@ impl<'a> Writer<'a> {
         let Some(parent) = tree::parent(name).filter(|it| **it != self.checked) else {
             return Ok(path);
         };
-        // The first one is a root.
-        for end in (0..name.len()).filter(|at| name[*at] == b'/').skip(1) {
+        for end in unchecked_ancestors(name, &self.checked) {
             let directory = tree::path(self.roots, &name[..end])?;
             if !fs::symlink_metadata(&directory).is_ok_and(|it| it.is_dir()) {
                 self.take_space(name, 0)?;

@@ -98,10 +98,12 @@ pub enum Failure {
     NoTransport,
     /// Another node cannot be reached, or has answered with this message, which it has masked.
     Peer(String),
-    /// The receiver with this name has failed.
-    Receiver(String, Box<Self>),
+    /// One end of a copy has failed, on the node with this name.
+    OnNode(String, Box<Self>),
     /// The copier's own message. It knows no confidential value.
     Copier(String),
+    /// The message of a sender's copier, if the cause is at the receiver, which has masked its part.
+    AtReceiver(String),
     /// The copier's image cannot be made.
     CopierImage(io::Error),
     /// The file of a fence cannot be written.
@@ -263,8 +265,8 @@ impl Failure {
             Self::NotAdmitted => "no operation lets this node send that copy".to_owned(),
             Self::NoTransport => "no other node is known".to_owned(),
             Self::Peer(error) => error.clone(),
-            Self::Receiver(node, cause) => format!("{node}: {}", cause.describe(mask)),
-            Self::Copier(error) => error.clone(),
+            Self::OnNode(node, cause) => format!("{node}: {}", cause.describe(mask)),
+            Self::Copier(error) | Self::AtReceiver(error) => error.clone(),
             Self::CopierImage(error) => format!("cannot read the running binary: {error}"),
             Self::FenceNotWritten(error) => format!("cannot write to the data directory: {error}"),
             Self::SpecialVolume(name) => {

@@ -208,17 +208,20 @@ impl<'a> Copier<'a> {
         let stalled = |_| Failure::Stalled(STALL_TIMEOUT, Quote::default());
         let mut session =
             self.jobs.engine.exec(&self.name, request).await.map_err(engine_failed)?;
+        let mut has_started = true;
         if let Some(name) = &task.socket {
             let volume = self.jobs.engine.volume(&state_volume(self.first)).await;
             let directory = volume.ok().flatten().map(|it| it.mount_point).unwrap_or_default();
-            session = timeout(STALL_TIMEOUT, socket::attach(session, &directory, name))
-                .await
-                .map_err(stalled)?;
+            (session, has_started) =
+                timeout(STALL_TIMEOUT, socket::attach(session, &directory, name))
+                    .await
+                    .map_err(stalled)?;
         }
 
         let smr_engine::ExecSession { input: stdin, output: mut chunks, control } = session;
         let mut feed = pin!(async move {
-            let mut input = input.unwrap_or_else(|| stream::empty().boxed());
+            let mut input =
+                input.filter(|_| has_started).unwrap_or_else(|| stream::empty().boxed());
             while let Some(Ok(bytes)) = input.next().await
                 && stdin.send(bytes).await.is_ok()
             {}
@@ -228,14 +231,14 @@ impl<'a> Copier<'a> {
 
         let mut stdout = Vec::new();
         let mut stderr = Vec::new();
-        let mut error = String::new();
+        let mut failure = None;
         loop {
             let chunk = tokio::select! {
                 chunk = timeout(limit, chunks.next()) => chunk.map_err(stalled)?,
                 () = &mut feed => None,
             };
             let Some(chunk) = chunk.transpose().map_err(engine_failed)? else { break };
-            match (chunk.channel, &output) {
+            match (chunk.channel, output.as_ref().filter(|_| has_started)) {
                 (Channel::Stdout, Some(output)) => {
                     let sent =
                         timeout(STALL_TIMEOUT, output.send(chunk.bytes)).await.map_err(stalled)?;
@@ -255,22 +258,25 @@ impl<'a> Copier<'a> {
             while let Some(end) = stderr.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = stderr.drain(..=end).collect();
                 match serde_json::from_slice(&line) {
-                    Ok(Report::Failed(why)) => error = why,
+                    Ok(Report::Failed(why)) => failure = Some(Failure::Copier(why)),
+                    Ok(Report::ReceiverFailed(why)) => failure = Some(Failure::AtReceiver(why)),
                     Ok(other) => report.iter().for_each(|report| report(other.clone())),
-                    Err(_) => error = String::from_utf8_lossy(&line).trim_end().to_owned(),
+                    Err(_) => {
+                        let text = String::from_utf8_lossy(&line).trim_end().to_owned();
+                        failure = (!text.is_empty()).then_some(Failure::Copier(text)).or(failure);
+                    }
                 }
             }
         }
 
         match control.exit_code().await.map_err(engine_failed)? {
-            0 => Ok(stdout),
+            0 if has_started => Ok(stdout),
             // The engine reports on standard output that a command cannot start.
-            code if error.is_empty() => Err(Failure::Exited {
+            code => Err(failure.unwrap_or_else(|| Failure::Exited {
                 command: "the copier".to_owned(),
                 code,
-                error: Quote::new(&String::from_utf8_lossy(&stdout)),
-            }),
-            _ => Err(Failure::Copier(error)),
+                error: Quote::new(String::from_utf8_lossy(&stdout).trim_end()),
+            })),
         }
     }
 }

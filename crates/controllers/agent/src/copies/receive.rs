@@ -1,13 +1,19 @@
 //! The receiving node. A request names only a run: the records say what may be written, and by whom.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    future::{pending, ready},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use futures_util::{StreamExt as _, stream};
-use smr_copier::Command;
-
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use smr_copier::{Command, Report};
+use smr_keyspace::COPIES;
 use smr_model::{CopyState, MaskedText, SetMember, VolumeCopy, spec::PullPolicy};
-use smr_operations::{AllowedUsers, Failure, PassRequest};
+use smr_operations::{AllowedUsers, Failure, PassRequest, StoredCopy};
 use smr_reconcile::{Action, Role};
+use tokio::sync::mpsc;
 
 use super::{
     Chunks,
@@ -58,11 +64,9 @@ impl CopyReceiver {
         }
         let first = request.replica.clone();
         let journals = copy.state == CopyState::Standby;
+        let stored = StoredCopy { first: first.clone(), node: request.to, copy: copy.clone() };
         let Some(opening) = request.opening.clone() else {
-            let streams = Streams { input: Some(body), ..Streams::default() };
-            Copier::receiver(&jobs, &first, &copy)?
-                .run_with(Command::Receive { journals }, streams)
-                .await?;
+            jobs.run_receiver(&stored, Command::Receive { journals }, Some(body), None).await?;
             return Ok(stream::empty().boxed());
         };
         let _guard = jobs.copies.locks.take(&first).await;
@@ -79,19 +83,78 @@ impl CopyReceiver {
             .start(&copy.set, false, &copy.set.read_paths)
             .await?;
         let (output, listing) = pipe();
-        tokio::spawn(async move {
-            let Ok(copier) = Copier::receiver(&jobs, &first, &copy) else { return };
-            let streams = Streams { output: Some(output.clone()), ..Streams::default() };
-            tokio::select! {
-                _ = copier.run_with(Command::List { update: opening.update, journals }, streams) => {}
-                () = output.closed() => {}
-            }
+        let task = tokio::spawn(async move {
+            let command = Command::List { update: opening.update, journals };
+            let listed = jobs.run_receiver(&stored, command, None, Some(output)).await;
+            listed.err().map(|failure| failure.message(&jobs.mask_of_set(&stored.first)))
         });
-        Ok(listing)
+        Ok(end_with_failure(listing, async move { task.await.ok().flatten() }))
     }
 }
 
+/// Returns the whole frames of a listing, and then its failure, if any. A copier that is killed may
+/// leave half a frame, behind which the sender could not read another.
+fn end_with_failure(
+    listing: Chunks,
+    failure: impl Future<Output = Option<MaskedText>> + Send + 'static,
+) -> Chunks {
+    let mut held = Vec::<u8>::new();
+    let frames = listing.map_ok(move |bytes| {
+        held.extend_from_slice(&bytes);
+        let rest = held.split_off(smr_copier::whole_frames(&held));
+        Bytes::from(std::mem::replace(&mut held, rest))
+    });
+    let last = stream::once(failure)
+        .filter_map(|why| ready(why.map(|why| smr_copier::failure_frame(&why).map(Bytes::from))));
+    frames.try_filter(|bytes| ready(!bytes.is_empty())).chain(last).boxed()
+}
+
 impl Jobs {
+    /// Runs a command of an update, until it ends or nobody reads its `output`.
+    async fn run_receiver(
+        &self,
+        stored: &StoredCopy,
+        command: Command,
+        input: Option<Chunks>,
+        output: Option<mpsc::Sender<Bytes>>,
+    ) -> Result<(), Failure> {
+        let copier = Copier::receiver(self, &stored.first, &stored.copy)?;
+        let unapplied = OnceLock::<String>::new();
+        let report = |report: Report| {
+            if let Report::Unapplied(why) = report {
+                let _ = unapplied.set(why);
+            }
+        };
+        let streams = Streams { input, output: output.clone(), report: Some(&report) };
+        let abandoned = async move {
+            match output {
+                Some(output) => output.closed().await,
+                None => pending().await,
+            }
+        };
+        let result = tokio::select! {
+            result = copier.run_with(command, streams) => result.map(drop),
+            () = abandoned => Ok(()),
+        };
+
+        if let Some(why) = unapplied.get() {
+            let error = Failure::Copier(why.clone()).message(&self.mask_of_set(&stored.first));
+            // Without this record, a failover still finds out when it verifies the standby.
+            let record = self.try_store(|plan| plan.report_unapplied(stored, error.clone()));
+            let _ = tokio::time::timeout(CONFIRM_TIMEOUT, record).await;
+        }
+
+        // A discard or a failover removes the helper, and the engine's words for that explain nothing.
+        result.map_err(|failure| {
+            match self.control.row(&COPIES.key((&stored.first, stored.node))) {
+                Ok(copy) if !copy.as_ref().is_some_and(VolumeCopy::accepts_passes) => {
+                    Failure::CopyDiscarded
+                }
+                _ => failure,
+            }
+        })
+    }
+
     /// Makes sure that the set could start here, before anything is stopped for it.
     pub(crate) async fn prepare_copy(
         &self,
@@ -142,5 +205,25 @@ impl Jobs {
             self.runner.run_action(key, pull).await.map_err(action_failed)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_listing_that_breaks_off_ends_with_its_cause_in_place_of_half_a_frame() {
+        let [whole, half, cause] =
+            ["whole", "half", "killed"].map(|text| smr_copier::failure_frame(text).unwrap());
+        let written = [&whole[..], &half[..half.len() - 1]].concat();
+        for size in [1, 7, written.len()] {
+            let chunks: Vec<std::io::Result<Bytes>> =
+                written.chunks(size).map(|it| Ok(Bytes::copy_from_slice(it))).collect();
+            let failure = ready(Some(MaskedText::from("killed")));
+            let sent = end_with_failure(stream::iter(chunks).boxed(), failure);
+            let sent: Vec<Bytes> = sent.try_collect().await.unwrap();
+            assert_eq!(sent.concat(), [&whole[..], &cause[..]].concat(), "{size}");
+        }
     }
 }

@@ -135,12 +135,15 @@ impl Sender<'_> {
                 work.pause_writers(mounts, &self.copier.image.reference).await?
             }
             CopyCommand::SendLast(as_of) => self.run_pass(last_pass(as_of, false)).await?,
-            CopyCommand::Spool(as_of) => drop(self.copier.run(last_pass(as_of, true)).await?),
+            CopyCommand::Spool(as_of) => {
+                drop(self.run_copier(last_pass(as_of, true), Streams::default()).await?)
+            }
             CopyCommand::CheckNoWriterRuns => work.check_no_writer_runs(mounts).await?,
             CopyCommand::ResumeWriters => work.resume_writers().await,
             CopyCommand::SendSpool => self.run_pass(Command::SendSpool).await?,
             CopyCommand::RaiseFence { awaits_switch } => {
-                work.jobs.raise_fence(work.replica, mounts, awaits_switch).await?
+                let raised = work.jobs.raise_fence(work.replica, mounts, awaits_switch).await;
+                raised.map_err(|cause| self.own_failure(cause))?
             }
             CopyCommand::Report(as_of) => {
                 let copied = Copied { node: self.to, as_of };
@@ -167,13 +170,25 @@ impl Sender<'_> {
     }
 
     fn receiver_failure(&self, cause: Failure) -> Failure {
-        Failure::Receiver(self.target.clone(), Box::new(cause))
+        Failure::OnNode(self.target.clone(), Box::new(cause))
+    }
+
+    fn own_failure(&self, cause: Failure) -> Failure {
+        Failure::OnNode(self.work.jobs.control.node_name().to_owned(), Box::new(cause))
+    }
+
+    /// Both nodes have a disk and an engine, so a failure names the one with its cause.
+    async fn run_copier(&self, command: Command, streams: Streams<'_>) -> Result<Vec<u8>> {
+        self.copier.run_with(command, streams).await.map_err(|cause| match cause {
+            Failure::AtReceiver(_) => self.receiver_failure(cause),
+            _ => self.own_failure(cause),
+        })
     }
 
     async fn open(&self) -> Result {
-        self.copier.start(self.set, true, &[]).await?;
-        let update =
-            String::from_utf8_lossy(&self.copier.run(Command::LastUpdate).await?).into_owned();
+        self.copier.start(self.set, true, &[]).await.map_err(|cause| self.own_failure(cause))?;
+        let update = self.run_copier(Command::LastUpdate, Streams::default()).await?;
+        let update = String::from_utf8_lossy(&update).into_owned();
         let mut special = Vec::new();
         for (position, volume) in self.set.volumes.iter().enumerate() {
             if volume.is_directory {
@@ -188,7 +203,7 @@ impl Sender<'_> {
         let listing =
             self.request(Some(Opening { update, special }), stream::empty().boxed()).await?;
         let streams = Streams { input: Some(listing), ..Streams::default() };
-        self.copier.run_with(Command::Learn, streams).await.map(drop)
+        self.run_copier(Command::Learn, streams).await.map(drop)
     }
 
     /// Sends the output of a command, and waits until the receiver has it on its disk.
@@ -203,7 +218,7 @@ impl Sender<'_> {
         };
         let (output, body) = pipe();
         let streams = Streams { input: None, output: Some(output), report: Some(&report) };
-        let mut send = Box::pin(self.copier.run_with(command, streams));
+        let mut send = Box::pin(self.run_copier(command, streams));
         let mut receive = Box::pin(self.request(None, body));
         let stalled = |_| self.receiver_failure(Failure::Stalled(STALL_TIMEOUT, Quote::default()));
         tokio::select! {

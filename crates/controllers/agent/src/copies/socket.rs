@@ -13,14 +13,17 @@ const READ_BYTES: usize = 256 << 10;
 
 /// Returns the session with its standard input and output on the socket `name` in `directory`. If that
 /// is out of reach, they stay with the engine.
-pub(super) async fn attach(mut session: ExecSession, directory: &str, name: &str) -> ExecSession {
+///
+/// Also returns whether the copier has started. If not, the output says why, and is no stream.
+pub(super) async fn attach(
+    mut session: ExecSession,
+    directory: &str,
+    name: &str,
+) -> (ExecSession, bool) {
     let first = session.output.next().await;
     if !matches!(&first, Some(Ok(chunk)) if *chunk.bytes == [LISTENING]) {
-        // The copier has not started, and this says why.
-        return ExecSession {
-            output: stream::iter(first).chain(session.output).boxed(),
-            ..session
-        };
+        let output = stream::iter(first).chain(session.output).boxed();
+        return (ExecSession { output, ..session }, false);
     }
     let socket = connect(directory, name).await;
     let answer = if socket.is_ok() { CONNECTED } else { !CONNECTED };
@@ -29,7 +32,7 @@ pub(super) async fn attach(mut session: ExecSession, directory: &str, name: &str
         Ok(socket) => socket.into_split(),
         Err(error) => {
             tracing::debug!(%error, "cannot reach the copier's socket; using the engine's streams");
-            return session;
+            return (session, true);
         }
     };
     let (input, mut chunks) = mpsc::channel::<Bytes>(4);
@@ -42,11 +45,8 @@ pub(super) async fn attach(mut session: ExecSession, directory: &str, name: &str
     let data = ReaderStream::with_capacity(reader, READ_BYTES).filter_map(|read| {
         ready(read.ok().map(|bytes| Ok(Chunk { channel: Channel::Stdout, bytes })))
     });
-    ExecSession {
-        input,
-        output: stream::select(session.output, data).boxed(),
-        control: session.control,
-    }
+    let output = stream::select(session.output, data).boxed();
+    (ExecSession { input, output, control: session.control }, true)
 }
 
 async fn connect(directory: &str, name: &str) -> io::Result<UnixStream> {
