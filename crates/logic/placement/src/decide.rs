@@ -343,7 +343,7 @@ impl Controller {
             self.objects_creating_volumes.remove(name);
         }
 
-        if let Some(workload) = current.workload(first) {
+        if let Some(workload) = current.workload(first, self.releases.contains_key(&name.group)) {
             let blocked = self.port_conflicts.nodes(name);
             let delay = object
                 .locations

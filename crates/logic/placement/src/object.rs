@@ -453,10 +453,11 @@ impl CurrentGeneration {
     }
 
     /// Returns the scheduler's workload, without replicas.
-    pub(crate) fn workload(&self, first: u64) -> Option<Workload> {
+    pub(crate) fn workload(&self, first: u64, is_in_project: bool) -> Option<Workload> {
         let Spec::Containers(spec, _) = &self.definition.spec else { return None };
         let home = if self.home == 0 { first } else { self.home };
-        Some(Self::build(&self.definition, home, spec))
+        let workload = Self::build(&self.definition, home, spec);
+        Some(if is_in_project { workload.in_project(spec) } else { workload })
     }
 
     fn build(definition: &Definition, home: u64, spec: &ContainersSpec) -> Workload {

@@ -3,6 +3,7 @@
 mod evaluator;
 mod explain;
 mod failing_nodes;
+mod gathering;
 mod image_platforms;
 mod load_index;
 mod next_command;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use smr_model::{
-    Reason,
+    DataLayout, Reason,
     spec::{ContainersSpec, Reschedule},
 };
 
@@ -36,6 +36,8 @@ pub struct Workload {
     pub(crate) moves_on_drain: bool,
     /// The names of the networks that its containers join.
     pub(crate) networks: Vec<String>,
+    /// Set for a service of a Compose project, by [`in_project`](Self::in_project).
+    pub(crate) layout: Option<Arc<DataLayout>>,
     pub(crate) rules: Arc<Rules>,
 }
 
@@ -120,8 +122,16 @@ impl Workload {
             moves_on_drain: spec.reschedule == Reschedule::Always
                 || spec.placement.as_ref().is_some_and(|it| it.move_on_drain),
             networks: spec.networks.iter().map(|it| it.name.clone()).collect(),
+            layout: None,
             rules: Arc::new(Rules::from_spec(spec)),
         }
+    }
+
+    /// Marks it as a service of the Compose project that has its group. Its new volumes then join the
+    /// project's other data.
+    pub fn in_project(mut self, spec: &ContainersSpec) -> Self {
+        self.layout = Some(Arc::new(DataLayout::new(spec)));
+        self
     }
 
     /// Sets the existing replicas.

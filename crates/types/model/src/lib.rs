@@ -28,6 +28,7 @@ mod key;
 mod kind;
 mod location;
 mod mask;
+mod members;
 mod mobility;
 mod neighbour;
 mod node_volumes;
@@ -94,6 +95,7 @@ pub use key::{DEFAULT_PREFIX, KeyError, ObjectKey, ObjectRef, ReplicaKey, projec
 pub use kind::{Kind, UnknownKind};
 pub use location::{LocatedVolume, ReplicaVolumes, VolumeClaim, VolumeOrigin};
 pub use mask::{Mask, MaskedText, alias_of};
+pub use members::DataLayout;
 pub use mobility::{
     DataMount, MOVABLE_LABEL, Mobility, VolumeFacts, VolumeScope, is_same_path, is_system_path,
     paths_in_label,

@@ -367,6 +367,9 @@ impl ReplicasHandle<'_> {
             .with_max_moves(Some(0))
             .with_replicas(replicas)
             .with_image_platforms(inputs.common_platforms(definition));
+        let release = smr_keyspace::RELEASES.key(&meta.group);
+        let is_in_project = self.control.has_row(&release).unwrap_or(false);
+        let workload = if is_in_project { workload.in_project(spec) } else { workload };
         Some(workload.withholding(
             spec.backup_target().filter(|it| !self.control.nodes().allows_workers(it)),
         ))

@@ -2,8 +2,8 @@
 
 import { remove } from "../actions.js";
 import { h } from "../dom.js";
-import { answered, button, choose, command, field, link, losses, problem, to } from "../parts.js";
 import { brief, lineChanges } from "../model.js";
+import { answered, button, choose, command, field, link, losses, problem, to } from "../parts.js";
 import { prose } from "../prose.js";
 import { api, may } from "../session.js";
 import { ask, changed, outdated, versions } from "../store.js";

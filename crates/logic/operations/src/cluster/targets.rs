@@ -1,9 +1,9 @@
 //! Chooses and checks the node for a copy. It must be able to run the set, since it may have to.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeMap};
 
-use smr_keyspace::{COPIES, NODES};
-use smr_model::{CopyState, DataSet, ReplicaKey, VolumeCopy};
+use smr_keyspace::{COPIES, NODES, RELEASES};
+use smr_model::{CopyState, DataLayout, DataSet, ReplicaKey, VolumeCopy};
 use smr_reconcile::pinning_volumes;
 use smr_scheduler::{Cluster, Scheduler};
 
@@ -20,8 +20,10 @@ impl Plan<'_> {
     pub(super) fn choose_target(&self, placed: &PlacedSet, wanted: Option<u64>) -> Result<u64> {
         let cluster = self.cluster.ok_or(PlanError::NeedsCluster)?;
         let copies = self.copies()?;
-        let nodes =
-            wanted.map_or_else(|| self.ranked_targets(placed, cluster, &copies), |node| vec![node]);
+        let nodes = match wanted {
+            Some(node) => vec![node],
+            None => self.ranked_targets(placed, cluster, &copies)?,
+        };
         let mut first_refusal = None;
         for node in nodes.into_iter().take(MAX_TRIED) {
             let checked = self.check_overwrites(placed, node, &copies);
@@ -34,13 +36,15 @@ impl Plan<'_> {
             .map_or_else(|| refused("no other node accepts replicas", "see `smrctl node ls`"), Err)
     }
 
-    /// Prefers the same architecture, then a standby or an earlier copy to start from, then little load.
+    /// Prefers the same architecture, then a standby or an earlier copy to start from, then few members of
+    /// the same cluster, then much of the project's other data, then little load.
     fn ranked_targets(
         &self,
         placed: &PlacedSet,
         cluster: &Cluster,
         copies: &[StoredCopy],
-    ) -> Vec<u64> {
+    ) -> Result<Vec<u64>> {
+        let shares = self.project_shares(placed, copies)?;
         let architecture = |node| self.read(&NODES.key(node)).ok().flatten().map(|it| it.arch);
         let others = cluster.nodes.iter().filter(|node| node.accepts() && node.id != placed.node);
         let mut nodes: Vec<u64> = others.map(|it| it.id).collect();
@@ -51,9 +55,50 @@ impl Plan<'_> {
             let replicas = cluster.workloads.iter().flat_map(|it| &it.replicas);
             let load = replicas.filter(|replica| replica.node == Some(node)).count()
                 + there().filter(|stored| stored.copy.state.receives()).count();
-            (architecture(node) != architecture(placed.node), Reverse(is_standby), load, node)
+            let (members, gathered) = shares.get(&node).copied().unwrap_or_default();
+            let is_foreign = architecture(node) != architecture(placed.node);
+            (is_foreign, Reverse(is_standby), members, Reverse(gathered), load, node)
         });
-        nodes
+        Ok(nodes)
+    }
+
+    /// Counts by node the data and the standbys of the other replicas of a set's Compose project: first of
+    /// those that look like members of its cluster, and then of the rest.
+    fn project_shares(
+        &self,
+        placed: &PlacedSet,
+        copies: &[StoredCopy],
+    ) -> Result<BTreeMap<u64, (u32, u32)>> {
+        let (mut shares, first) = (BTreeMap::<u64, (u32, u32)>::new(), placed.first());
+        if !self.row_exists(&RELEASES.key(&first.group))? {
+            return Ok(shares);
+        }
+        let layout_of = |replica: &ReplicaKey| {
+            let defined = self.defined_replica(replica).ok().flatten()?;
+            defined.spec().map(DataLayout::new)
+        };
+        let Some(own) = layout_of(first) else { return Ok(shares) };
+
+        let locations = self.locations()?;
+        let data = locations.iter().filter_map(|(replica, known)| {
+            Some((replica, known.volumes.iter().max_by_key(|it| it.since)?.node))
+        });
+        let received = copies.iter().filter(|it| it.copy.state.receives());
+
+        for (replica, node) in data.chain(received.map(|it| (&it.first, it.node))) {
+            if replica.group != first.group || placed.set.has(replica) {
+                continue;
+            }
+            let Some(theirs) = layout_of(replica) else { continue };
+            let (members, others) = shares.entry(node).or_default();
+
+            if replica.name == first.name || own.looks_like_member_with(&theirs) {
+                *members += 1;
+            } else if !own.has_separate_volumes() && !theirs.has_separate_volumes() {
+                *others += 1;
+            }
+        }
+        Ok(shares)
     }
 
     pub(super) fn check_overwrites(

@@ -75,7 +75,9 @@ impl Scheduler {
         }
 
         self.move_sidecars(&mut pass);
-        for &at in &order {
+        let (leading, following): (Vec<u32>, Vec<u32>) =
+            order.iter().copied().partition(|at| self.leads_its_project(*at));
+        for at in leading.into_iter().chain(following) {
             self.place(at, &mut pass);
         }
         self.retry(&order, &mut pass);
@@ -412,7 +414,8 @@ impl Scheduler {
             let desired = view
                 .desired(&self.nodes, rules, item.index)
                 .filter(|it| view.refusal(&self.nodes, entry, item, *it, false).is_none());
-            let found = desired.or_else(|| match &mut ranking {
+            let preferred = desired.or_else(|| self.gathering_node(&view, entry, item));
+            let found = preferred.or_else(|| match &mut ranking {
                 Some(ranking) => ranking.take(&view, &self.nodes, entry, item),
                 None => view.best(&self.nodes, entry, item),
             });

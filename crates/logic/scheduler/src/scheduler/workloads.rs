@@ -133,6 +133,12 @@ impl WorkloadTable {
         self.by_key.values().flat_map(BTreeMap::values).copied()
     }
 
+    /// Returns the objects of a group.
+    pub(super) fn of_group(&self, group: &str) -> Vec<&WorkloadEntry> {
+        let positions = self.by_key.get(group).into_iter().flat_map(BTreeMap::values);
+        positions.filter_map(|at| self.get(*at)).collect()
+    }
+
     /// Returns these positions, sorted by group and name.
     pub(super) fn sorted(&self, positions: &BTreeSet<u32>) -> Vec<u32> {
         // For a large subset, filtering the sorted index is cheaper than sorting.

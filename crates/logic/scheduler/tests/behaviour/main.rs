@@ -3,6 +3,7 @@
 mod chunks;
 mod disk_space;
 mod failover;
+mod gathering;
 mod image_platforms;
 mod overlay;
 mod properties;
