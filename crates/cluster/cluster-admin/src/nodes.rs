@@ -263,6 +263,7 @@ impl ClusterAdmin<'_> {
             HOST_RESERVATIONS.key(id).delete(),
             INVENTORIES.key(id).delete(),
             VOLUMES.key(id).delete(),
+            smr_keyspace::VOLUME_REMOVALS.under(id).delete(),
             DATA_KEY_REPORTS.key(id).delete(),
             smr_keyspace::REJOINING.key(id).delete(),
             smr_keyspace::TROUBLES.key(id).delete(),

@@ -7,6 +7,7 @@ mod command;
 mod keyspace;
 mod operation;
 mod run;
+mod volume_removals;
 mod volume_watch;
 
 use std::{
@@ -72,6 +73,7 @@ impl Jobs {
                 self.follow(engine),
                 self.follow_fences(),
                 self.reconcile_copies(),
+                self.remove_volumes(),
                 self.watch_volumes()
             )
         };

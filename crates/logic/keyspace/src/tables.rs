@@ -191,6 +191,11 @@ tables! {
         writers: &[Leader, User, NodeInKey], worker: Own, encrypted: &[],
         removed_with: None,
     }
+    /// By node and name, the volumes that a node has yet to delete. Nothing uses them there until it has.
+    VOLUME_REMOVALS[(u64, Text)]: smr_model::VolumeRemoval = "/smr/volume-removal/" {
+        writers: &[User, Leader, Admin, NodeInKey], worker: Own, encrypted: &[],
+        removed_with: None,
+    }
     /// Empty. Their revisions serialize the first claims of a volume: see [`volume_claim`].
     VOLUME_CLAIMS[u64]: Raw = "/smr/volume-claim/" {
         writers: &[AnyNode], worker: Nothing, encrypted: &[],

@@ -4,6 +4,7 @@ mod contents;
 mod fences;
 mod moves;
 mod receiver;
+mod removals;
 mod restore;
 mod runs;
 mod sender;

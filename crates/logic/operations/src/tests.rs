@@ -2,6 +2,7 @@
 
 mod identity;
 mod recovery;
+mod removals;
 mod restored;
 mod sets;
 

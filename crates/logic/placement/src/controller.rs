@@ -9,7 +9,8 @@ use std::{
 use jiff::Timestamp;
 use smr_keyspace::{
     ASSIGNMENTS, COPIES, Change, HEALTH, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, RELEASES,
-    REMOVED, RESTARTS, ROLLOUTS, Row, STATUSES, STOPS, VERDICTS, VOLUMES, service_of,
+    REMOVED, RESTARTS, ROLLOUTS, Row, STATUSES, STOPS, VERDICTS, VOLUME_REMOVALS, VOLUMES,
+    service_of,
 };
 use smr_model::{
     Assignment, Kind, ObjectKey, ProjectRelease, ReplicaKey, ReplicaStatus, ReplicaVolumes,
@@ -80,6 +81,8 @@ pub struct Controller {
     pub(crate) start_failures: StartFailures,
     /// The nodes of all known volumes.
     pub(crate) volumes: VolumeDirectory,
+    /// By node and name, the volumes that nodes have yet to delete.
+    pub(crate) volume_removals: BTreeSet<(u64, String)>,
     /// The backup targets with `allowWorkers`.
     pub(crate) targets_for_workers: BTreeSet<ObjectKey>,
     /// Objects with a volume search in progress, and its next deadline.
@@ -127,6 +130,7 @@ impl Controller {
             port_conflicts: PortConflicts::default(),
             start_failures: StartFailures::default(),
             volumes: VolumeDirectory::default(),
+            volume_removals: BTreeSet::new(),
             targets_for_workers: BTreeSet::new(),
             searching: BTreeMap::new(),
             objects_creating_volumes: BTreeSet::new(),
@@ -150,6 +154,7 @@ impl Controller {
             LOCATIONS.prefix(),
             RESTARTS.prefix(),
             VOLUMES.prefix(),
+            VOLUME_REMOVALS.prefix(),
             COPIES.prefix(),
             RELEASES.prefix(),
             VERDICTS.prefix(),
@@ -211,6 +216,8 @@ impl Controller {
                 list => self.volumes.set_list(node, list.readable()),
             }
             self.mark_searches_dirty();
+        } else if let Some(place) = VOLUME_REMOVALS.parse(key) {
+            self.apply_volume_removal(place, kv.is_some());
         } else if let Some((copy, row)) = COPIES.row(key, kv) {
             self.apply_copy(copy, row);
         } else if let Some(replica) = RESTARTS.parse(key) {
@@ -367,6 +374,9 @@ impl Controller {
                 let growing =
                     self.objects.iter().filter(|(_, it)| it.may_add_replica_with_volumes());
                 self.dirty.extend(growing.map(|(object, _)| (object.clone(), Scope::Placement)));
+                if self.volume_removals.iter().any(|(node, _)| *node == id) {
+                    self.mark_users_of_volumes();
+                }
                 if NODE_SETTINGS.contains(key) && self.nodes.is_drained(id) {
                     let replicas = self.scheduler.replicas_on(id).into_iter();
                     self.dirty.extend(replicas.map(|it| (it.service(), Scope::Placement)));

@@ -445,6 +445,11 @@ impl Controller {
         let data_on = object
             .data_on(index, generation)
             .or_else(|| self.read_data_on(&key, definition?, assignment.and_then(|it| it.node)));
+        if (gains_volumes || assignment.is_none_or(|it| it.node.is_none()))
+            && let Some(reason) = definition.and_then(|it| self.awaited_removal(&key, it))
+        {
+            return VolumePlacement { blocked_reason: Some(reason), ..VolumePlacement::default() };
+        }
         let Some(definition) = definition.filter(|it| has_named_volumes(it)) else {
             return VolumePlacement { data_on, ..VolumePlacement::default() };
         };

@@ -35,6 +35,7 @@ pub mod release;
 mod rollout;
 mod start_failures;
 mod verdict;
+mod volume_removals;
 mod volumes;
 
 pub use batch::{AssignmentBatch, ObjectTxn};

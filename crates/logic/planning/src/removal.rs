@@ -2,6 +2,7 @@
 //! object.
 
 pub(crate) mod in_use;
+mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -59,6 +60,9 @@ impl Planner<'_> {
         parts.sort_by_cached_key(|part| {
             part.object().is_some_and(|key| matches!(key.kind, Kind::Network | Kind::Volume))
         });
+        if let Some(last) = parts.last_mut() {
+            self.record_volume_removals(&found, last)?;
+        }
         pins.extend(parts);
         Ok(Removal { parts: pins, owners, unused })
     }

@@ -88,7 +88,7 @@ impl TxnPart {
         self
     }
 
-    fn fits(&self) -> bool {
+    pub(crate) fn fits(&self) -> bool {
         self.ops.len().max(self.compares.len()) <= OPS_PER_TXN && self.bytes <= MAX_PART_BYTES
     }
 }

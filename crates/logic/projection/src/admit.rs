@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use smr_keyspace::{
     COPIES, EVENTS, INVENTORIES, JOB_RUNS, KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, LOCATIONS,
     MEMBERS, NODE_SETTINGS, NODES, RowKey, STATUSES, SUBNETS, TROUBLES, TRUST, VOLUME_DATA,
-    VOLUMES, WorkerView, decode, table_of,
+    VOLUME_REMOVALS, VOLUMES, WorkerView, decode, table_of,
 };
 use smr_mesh::{LinkReport, Pools};
 use smr_model::{
@@ -118,7 +118,12 @@ impl Worker<'_> {
             return self.admit_data(&VOLUME_DATA.key((self.id, source)), value, txn);
         }
         let Some(value) = value else {
-            let owners = [LINK_REPORTS.parse(key), KEY_REQUESTS.parse(key), TROUBLES.parse(key)];
+            let owners = [
+                LINK_REPORTS.parse(key),
+                KEY_REQUESTS.parse(key),
+                TROUBLES.parse(key),
+                VOLUME_REMOVALS.parse(key).map(|(node, _)| node),
+            ];
             if !owners.into_iter().any(is_own) {
                 return Err(refused_key(key));
             }

@@ -6,7 +6,8 @@ use smr_keyspace::{
     ASSIGNMENTS, AUTHORITIES, COPIES, EVENTS, HISTORY, HOLDS, IMAGES, INSTANCES, INVENTORIES,
     JOB_RUNS, KEPT_FILES, KEY_REQUESTS, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, PROJECT_NAMES,
     PROJECTS, PULLED_IMAGES, RESTARTS, RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS,
-    TROUBLES, TRUST, Table, VOLUME_DATA, VOLUMES, WorkerView, service_of, table_of,
+    TROUBLES, TRUST, Table, VOLUME_DATA, VOLUME_REMOVALS, VOLUMES, WorkerView, service_of,
+    table_of,
 };
 use smr_model::{Kind, ObjectKey, ReplicaKey, ServiceKey};
 
@@ -83,6 +84,7 @@ impl Place {
                 .iter()
                 .find_map(|table| table.parse(key))
                 .or_else(|| Some(VOLUME_DATA.parse(key)?.0))
+                .or_else(|| Some(VOLUME_REMOVALS.parse(key)?.0))
         };
         Self {
             is_shared: key == AUTHORITIES.as_str(),

@@ -47,6 +47,7 @@ impl View {
         let mut ranges: Vec<_> = NODE_TABLES.iter().map(|it| it.key(node).range()).collect();
         ranges.push(EVENTS.under(node).range());
         ranges.push(smr_keyspace::VOLUME_DATA.under(node).range());
+        ranges.push(smr_keyspace::VOLUME_REMOVALS.under(node).range());
         for (service, holdings) in catalog.holdings.get(&node).into_iter().flatten() {
             for holding in holdings {
                 if let Holding::Status(index) = holding {

@@ -37,6 +37,20 @@ pub struct ListedVolume {
     pub is_forgotten: bool,
 }
 
+/// A user's decision to delete a volume, which its node has yet to carry out.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VolumeRemoval {
+    /// The `volume` object that was deleted.
+    pub object: crate::ObjectKey,
+    /// The cluster's last recovery before the decision, if it has had one.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub recovery: String,
+    /// Whether the volume was a copy, or forgotten. If smr may not delete it, it is still nobody's data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
+}
+
 /// A cluster-wide search for volumes, so that a replica can be placed where its data is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -1,12 +1,12 @@
-//! The volumes that each node reports, and the marks for forgotten volumes.
+//! The volumes that each node reports, the marks for forgotten volumes, and the removals that are pending.
 
 use std::collections::BTreeMap;
 
-use smr_keyspace::{LOCATIONS, OBJECTS, VOLUME_DATA, VOLUMES};
-use smr_model::{LocatedVolume, NodeVolumes, VolumeOrigin};
-use smr_wire::{VolumeView, Warning};
+use smr_keyspace::{HEALTH, VOLUME_REMOVALS, VOLUMES};
+use smr_model::{Health, LocatedVolume, NodeVolumes, ObjectKey};
+use smr_wire::{CopyView, VolumeView, Warning};
 
-use crate::{DataHandle, Error, Transaction, store_volumes};
+use crate::{DataHandle, Error, Transaction};
 
 impl DataHandle<'_> {
     /// Returns every node's volume list from the local copy.
@@ -39,45 +39,53 @@ impl DataHandle<'_> {
             .await
     }
 
-    /// Deletes every mention of a volume that has been removed from its nodes. They do so too, but
-    /// later, and a removed node never does.
-    pub async fn forget_removed_volume(self, name: &str) -> Result<(), Error> {
-        /// The maximum number of location records per transaction.
-        const MAX_RECORDS: usize = 200;
-        let forget = async |tx: &mut Transaction| {
-            let (locations, mut records) = (self.control.scan(LOCATIONS.query())?.kvs, 0);
-            for (replica, mut known, seen) in LOCATIONS.readable(&locations) {
-                let count = known.volumes.len();
-                known.volumes.retain(|it| it.kind == VolumeOrigin::Bind || it.source != name);
-                // An existing replica has begun to use a new volume of this name.
-                if known.volumes.len() < count
-                    && records < MAX_RECORDS
-                    && !self.control.has_row(&OBJECTS.key(replica.object()))?
-                {
-                    let key = LOCATIONS.key(replica);
-                    tx.require(key.unchanged(seen));
-                    tx.push(store_volumes(&key, &known));
-                    records += 1;
+    /// Ends the records of a volume that has been deleted on all of its nodes, with or without an object.
+    pub async fn release_deleted_volume(self, name: &str) -> Result<(), Error> {
+        self.control
+            .update(&format!("volume {name}"), async |tx| {
+                if let Some(part) = self.control.planner().plan_volume_release(name)? {
+                    for compare in part.compares {
+                        tx.require(compare);
+                    }
+                    tx.extend(part.ops);
                 }
+                Ok::<_, Error>(())
+            })
+            .await
+    }
+
+    /// Lists the volumes that nodes have yet to delete, each like a copy that belongs to no replica.
+    pub(crate) fn removal_views(self) -> Result<Vec<CopyView>, Error> {
+        let rows = self.control.scan(VOLUME_REMOVALS.query())?.kvs;
+        let views = VOLUME_REMOVALS.readable(&rows).map(|((node, name), removal, _)| CopyView {
+            group: removal.object.group,
+            replica: String::new(),
+            sources: vec![name],
+            node_id: node,
+            node: self.data_plan().node_name(node),
+            state: "removing".to_owned(),
+            as_of: None,
+            taking_over: false,
+            problem: String::new(),
+        });
+        Ok(views.collect())
+    }
+
+    /// Warns about the volumes of these deleted objects that stay for now, because their node is down.
+    pub(crate) fn postponed_removals(self, deleted: &[ObjectKey]) -> Result<Vec<Warning>, Error> {
+        let rows = self.control.scan(VOLUME_REMOVALS.query())?.kvs;
+        let mut warnings = Vec::new();
+
+        for ((node, name), removal, _) in VOLUME_REMOVALS.readable(&rows) {
+            if deleted.contains(&removal.object)
+                && self.control.row(&HEALTH.key(node))?.is_some_and(|it| it.state == Health::Down)
+            {
+                let node = self.data_plan().node_name(node);
+                let message = format!("{node} is down, and deletes `{name}` when it returns");
+                warnings.push(Warning { message });
             }
-            for (node, source) in self.control.keys(&VOLUME_DATA)? {
-                if source == name && self.data_plan().holders(node, name)?.is_empty() {
-                    tx.push(VOLUME_DATA.key((node, name)).delete());
-                }
-            }
-            for kv in self.control.scan(VOLUMES.query())?.kvs {
-                let mut list = VOLUMES.decode(&kv)?;
-                if let (Some(node), Some(_)) = (VOLUMES.key_of(&kv), list.volumes.remove(name)) {
-                    tx.require(VOLUMES.key(node).unchanged(kv.mod_revision));
-                    tx.put(&VOLUMES.key(node), &list);
-                }
-            }
-            Ok::<_, Error>(tx.has_writes())
-        };
-        while self.control.update_optimistically(&format!("volume {name}"), forget).await? {
-            self.control.strict_barrier().await?;
         }
-        Ok(())
+        Ok(warnings)
     }
 
     /// Adds to `tx` the operations that set or clear the forgotten mark of `volumes`.

@@ -35,6 +35,7 @@ impl DataHandle<'_> {
     pub async fn volumes_with_backups(self) -> Result<VolumeList, Error> {
         let mut list = self.volumes().await?;
         list.copies = self.copy_views()?;
+        list.copies.extend(self.removal_views()?);
         let settings = self.control.rows(&smr_keyspace::NODE_SETTINGS)?.into_iter();
         list.emptying = settings.filter(|it| it.1.moves_volumes).map(|it| it.0).collect();
         let known = self.replica_volumes()?.into_keys();

@@ -14,7 +14,7 @@ pub(crate) struct Deleted {
     pub(crate) revision: Revision,
     pub(crate) deleted: Vec<ObjectKey>,
     pub(crate) missing: Vec<ObjectKey>,
-    /// Warnings about deleting owned objects.
+    /// Warnings about deleting owned objects, and about nodes that are down.
     pub(crate) warnings: Vec<Warning>,
 }
 
@@ -58,6 +58,7 @@ impl ObjectsHandle<'_> {
                     |it: &Owner| !keys.contains(&ObjectKey::new(it.kind, &it.group, &it.name));
                 let recreated = owned.iter().filter(|(_, it)| owner.is_none() && survives(it));
                 result.warnings = recreated.map(|(key, it)| recreation_warning(key, it)).collect();
+                result.warnings.extend(self.control.data().postponed_removals(&result.deleted)?);
                 let deleted: BTreeSet<&ObjectKey> = result.deleted.iter().collect();
                 let missing = |key: &ObjectKey| !deleted.contains(key);
                 result.missing = keys.into_iter().filter(missing).collect();

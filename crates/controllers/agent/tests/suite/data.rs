@@ -72,6 +72,35 @@ async fn a_volume_of_the_image_outlives_its_object_unless_it_is_empty_or_discard
 }
 
 #[tokio::test]
+async fn a_removed_volume_is_deleted_although_its_name_was_applied_again_meanwhile() {
+    const VOLUME: &str =
+        "kind: volume\nmeta: {group: shop, name: data}\nspec: {driver: local}\n---\n";
+    let project = VOLUME.to_owned() + &containers("db", "1", 1, DATA);
+
+    let mut node = Node::start().await;
+    node.apply(&project).await;
+    node.until_running(&["shop-db-1"]).await;
+    node.engine.write_to_volume("shop-data", "rows", "old");
+    remove_db(&node, false).await;
+    node.stop_agent().await;
+
+    node.remove(Kind::Volume, "shop", "data").await;
+    assert_eq!(listed(&node).await, [""; 0], "the records do not wait for the node");
+    let copies = node.control.data().volumes_with_backups().await.unwrap().copies;
+    assert_eq!(copies.iter().map(|it| it.state.as_str()).collect::<Vec<_>>(), ["removing"]);
+
+    node.apply(VOLUME).await;
+    node.start_agent().await;
+    let removals = smr_keyspace::VOLUME_REMOVALS;
+    node.until("the removal has ended", |_| node.control.keys(&removals).unwrap().is_empty()).await;
+    assert!(!node.engine.volume_exists("shop-data").await.unwrap());
+
+    node.apply(&project).await;
+    node.until_running(&["shop-db-1"]).await;
+    assert_eq!(node.engine.volume_text("shop-data", "rows"), None);
+}
+
+#[tokio::test]
 async fn a_discarded_volume_that_is_used_again_is_no_longer_discarded() {
     let mut node = Node::start().await;
     node.engine.declare_volumes("web:1", &["/data"]);

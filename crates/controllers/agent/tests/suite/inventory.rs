@@ -62,7 +62,7 @@ async fn a_changed_volume_differs_and_a_removed_one_is_reported_until_it_is_gone
     node.remove(Kind::Containers, "shop", "web").await;
     node.until("no replica is left", |all| all.is_empty()).await;
     // An apply is refused once the cluster knows of the volume.
-    node.control.data().forget_removed_volume("shop-data").await.unwrap();
+    node.control.data().release_deleted_volume("shop-data").await.unwrap();
     node.apply(&VOLUME.replace("local", "local, driver_opts: {size: 1g}")).await;
     let reported =
         until(&node, "differs", |reported| reported.state_of(&data, 0).0 == MadeState::Differs)

@@ -124,7 +124,7 @@ pub fn copy_table(copies: &[smr_wire::CopyView], now: Timestamp) -> Table {
             [&it.group, &it.replica, &it.node, &it.state].map(String::clone);
         table.plain_row([
             group,
-            replica,
+            or_dash(replica),
             node,
             state,
             it.sources.join(", "),

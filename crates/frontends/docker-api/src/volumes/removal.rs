@@ -95,7 +95,7 @@ impl Call {
                 _ => {}
             }
         }
-        Ok(self.control().data().forget_removed_volume(name).await?)
+        Ok(self.control().data().release_deleted_volume(name).await?)
     }
 
     /// Asks a node's engine, and returns why the volume must not be removed there.

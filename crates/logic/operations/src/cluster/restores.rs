@@ -172,6 +172,7 @@ impl Plan<'_> {
         volumes: &[LocatedVolume],
         node: u64,
     ) -> Result<bool> {
+        volumes.iter().try_for_each(|it| self.refuse_if_being_removed(node, &it.source))?;
         let relocations = self.relocations_for_restore(replica, volumes, node)?;
         // A set that cannot be copied can still be restored.
         if let Some(placed) = unless_refused(self.placed_set(replica))?.flatten() {

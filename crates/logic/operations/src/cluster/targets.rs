@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use smr_keyspace::{COPIES, NODES, RELEASES};
+use smr_keyspace::{COPIES, NODES, OBJECTS, RELEASES};
 use smr_model::{CopyState, DataLayout, DataSet, ReplicaKey, VolumeCopy};
 use smr_reconcile::pinning_volumes;
 use smr_scheduler::{Cluster, Scheduler};
@@ -108,6 +108,7 @@ impl Plan<'_> {
         copies: &[StoredCopy],
     ) -> Result {
         self.refuse_if_data(&placed.set, node, "choose another node")?;
+        placed.set.sources().try_for_each(|source| self.refuse_if_being_removed(node, source))?;
         for StoredCopy { first, copy, .. } in copies.iter().filter(|stored| stored.node == node) {
             let is_in_the_way = if first == placed.first() {
                 !may_be_overwritten(copy) || self.has_other_data(copy, placed)?
@@ -195,6 +196,8 @@ impl Plan<'_> {
 
     /// Records that a node receives a set. A standby stays one, so that its updates remain atomic.
     pub(super) fn begin_copy(&mut self, placed: &PlacedSet, node: u64, state: CopyState) -> Result {
+        // A removal of the set's volumes would miss a copy that is recorded after it.
+        self.require(OBJECTS.key(placed.first().object()).exists());
         let row = COPIES.key((placed.first(), node));
         let set = placed.set.clone();
         let mut copy = match self.guard(&row)? {

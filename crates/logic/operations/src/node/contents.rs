@@ -70,6 +70,10 @@ impl Plan<'_> {
         time: Timestamp,
     ) -> Result<StartVerdict> {
         let node = self.records.node_id();
+        if self.is_being_removed(node, source)? {
+            let message = format!("this node has yet to delete the removed volume `{source}`");
+            return Ok(StartVerdict::Refused(Reason::new(ReasonCode::VolumeMissing, message)));
+        }
         // A failover may have come while the volume was examined.
         if self.read(&COPIES.key((replica, node)))?.is_some_and(|it| it.set.has_source(source)) {
             return Ok(StartVerdict::Refused(Reason::new(

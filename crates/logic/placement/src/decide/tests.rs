@@ -15,6 +15,7 @@ use smr_state::{KeyRange, KeyValue, Op};
 
 mod failover;
 mod readers;
+mod removals;
 
 use super::*;
 use crate::{AppliedObject, GenerationCause, GenerationImages};

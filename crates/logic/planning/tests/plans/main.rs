@@ -11,8 +11,9 @@ use std::{
 
 use jiff::Timestamp;
 use secrecy::SecretSlice;
-use smr_keyspace::OBJECTS;
-use smr_model::{Definition, Kind, ObjectKey, Role, SourceName, Spec};
+use serde_json::json;
+use smr_keyspace::{COPIES, LOCATIONS, MEMBERS, OBJECTS, VOLUME_REMOVALS, VOLUMES};
+use smr_model::{Definition, Kind, ObjectKey, ReplicaKey, Role, SourceName, Spec};
 use smr_planning::{
     Actor, Answers, ApplyPlan, ApplyRequest, Attempt, CertificateFacts, Cipher, Error, Planner,
     RollbackScope, Rows, TxnPart,
@@ -182,6 +183,73 @@ fn a_network_is_removed_only_with_its_users() {
     let parts = map.planner().plan_removal(&keys, None, &user()).unwrap().guarded_parts();
     assert!(map.commit(parts));
     assert_eq!(map.objects(&Backwards).unwrap().objects, []);
+}
+
+/// Returns a cluster in which a removed service has left `shop-data` on node 1, and a standby of it on
+/// node 2. Node 3, which has had the volume too, is no member any more.
+fn with_left_data() -> Map {
+    let mut map = Map::default();
+    map.apply("kind: volume\nmeta: {group: shop, name: data}\nspec: {driver: local}\n");
+
+    let (db, since) = (|index| ReplicaKey::new("shop", "db", index), Timestamp::UNIX_EPOCH);
+    let located = |node: u64| {
+        let volume = json!({"type": "volume", "source": "shop-data", "mountPoint": "/data", "node": node, "since": since});
+        json!({"volumes": [volume]})
+    };
+    let volumes =
+        vec![smr_model::CopiedVolume { source: "shop-data".to_owned(), is_directory: false }];
+    let set = smr_model::DataSet { volumes, ..Default::default() };
+    let standby = smr_model::VolumeCopy::begun(smr_model::CopyState::Standby, set, None, since);
+    let member = json!({"id": 2, "name": "n2", "peer": "a:1", "epoch": 1, "joined": since});
+
+    let rows = [
+        (MEMBERS.path(2), member),
+        (LOCATIONS.path(db(1)), located(1)),
+        (LOCATIONS.path(db(2)), located(3)),
+        (COPIES.path((db(1), 2)), json!(standby)),
+    ];
+    let parts =
+        rows.map(|(key, row)| TxnPart::unconditional(smr_state::Op::put(key, row.to_string())));
+    assert!(map.commit(parts.into()));
+    map
+}
+
+fn remove_data(map: &mut Map) {
+    let keys = [ObjectKey::new(Kind::Volume, "shop", "data")];
+    let parts = map.planner().plan_removal(&keys, None, &user()).unwrap().guarded_parts();
+    assert!(map.commit(parts));
+}
+
+#[test]
+fn removing_a_volume_ends_its_records_and_leaves_a_row_for_each_member_that_has_it() {
+    let mut map = with_left_data();
+    remove_data(&mut map);
+
+    let planner = map.planner();
+    assert!(planner.table(&LOCATIONS).unwrap().is_empty());
+    assert!(planner.table(&COPIES).unwrap().is_empty());
+
+    let removals = planner.table(&VOLUME_REMOVALS).unwrap();
+    let nodes: Vec<_> = removals.iter().map(|((node, _), it)| (*node, it.is_outdated)).collect();
+    assert_eq!(nodes, [(1, false), (2, true)]);
+
+    let lists = planner.table(&VOLUMES).unwrap();
+    assert!([1_u64, 2].iter().all(|node| lists[node].volumes["shop-data"].is_forgotten));
+}
+
+#[test]
+fn a_volume_that_another_object_names_is_not_removed() {
+    let mut map = with_left_data();
+    // An apply refuses a second object for one volume, but earlier releases have stored such.
+    let mut other = Map::default();
+    other.apply("kind: volume\nmeta: {group: blog, name: data}\nspec: {driver: local, engineName: shop-data}\n");
+    let key = OBJECTS.key(ObjectKey::new(Kind::Volume, "blog", "data"));
+    let row = other.get(&key).unwrap().unwrap().value;
+    assert!(map.commit(vec![TxnPart::unconditional(key.put_raw(row))]));
+
+    remove_data(&mut map);
+    assert!(map.planner().table(&VOLUME_REMOVALS).unwrap().is_empty());
+    assert_eq!(map.planner().table(&LOCATIONS).unwrap().len(), 2);
 }
 
 #[test]

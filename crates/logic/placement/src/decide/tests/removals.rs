@@ -1,0 +1,26 @@
+//! New replicas whose volume has the name of a removed one.
+
+use smr_keyspace::VOLUME_REMOVALS;
+
+use super::*;
+
+#[test]
+fn a_new_replica_waits_until_a_live_node_has_deleted_its_volume() {
+    for options in ["", ", readOnly: true"] {
+        let mut cluster = Cluster::new(1);
+        let row = VOLUME_REMOVALS.path((1, "data"));
+        cluster.put(row.clone(), &"any value");
+
+        let mount =
+            format!("  volumes: [{{type: volume, name: data, mountPoint: /data{options}}}]\n");
+        cluster.define("web", 1, &mount);
+        cluster.settle();
+        let waiting = cluster.assignment(&web(1));
+        assert_eq!(waiting.node, None);
+        assert!(waiting.reason.as_ref().unwrap().message.contains("n1 has yet to delete"));
+
+        cluster.controller.apply(&row, None, cluster.now);
+        cluster.settle();
+        assert_eq!(cluster.place(1).0, Some(1));
+    }
+}
