@@ -199,6 +199,7 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
     ));
     if let Some(result) = response.results.first().filter(|_| args.waiting.wait) {
         waiting::rolled_out(settings, &client, &key, result.generation, &args.waiting).await?;
+        waiting::require_surplus_stopped(&client, key).await?;
     }
     Ok(DONE)
 }

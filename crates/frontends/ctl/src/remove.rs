@@ -90,7 +90,15 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     }
 
     if args.wait {
-        waiting::removed(settings, &client, &responses, pruned, args.timeout.0).await?;
+        waiting::removed(
+            settings,
+            &client,
+            &responses,
+            pruned,
+            args.timeout.0,
+            waiting::DownNodes::Skip,
+        )
+        .await?;
     }
     Ok(DONE)
 }

@@ -27,8 +27,8 @@ use tokio::time::Instant;
 
 pub(crate) use self::{
     ready::ready,
-    removed::removed,
-    verdicts::{release_failed, until_working},
+    removed::{DownNodes, removed},
+    verdicts::{release_failed, require_surplus_stopped, until_working},
 };
 use super::nodes::Evacuation;
 use crate::wait_state::{ReadinessWait, line};

@@ -100,7 +100,7 @@ pub use placement::{
 pub use reach::{ReachOutcome, ReachRequest, ReachResponse, ReachResult};
 pub use releases::{
     AppliedRelease, AwaitedRemoval, AwaitedService, BrokenReplica, ObjectVerdict, ProjectView,
-    ServiceVerdict, VerdictList, VerdictRequest,
+    ServiceVerdict, UnreachableReplica, VerdictList, VerdictRequest,
 };
 pub use replicas::{
     FilesQuery, Image, ImageList, LogQuery, PortQuery, ReplicaDetail, ReplicaList, ReplicaQuery,

@@ -125,8 +125,30 @@ pub struct VerdictList {
     pub items: Vec<ServiceVerdict>,
     /// The objects that the releases have yet to remove.
     pub orphans: Vec<ObjectKey>,
-    /// One for each replica, network or volume that a node still has of the `removals`.
+    /// One for each replica, network or volume that a node still has of the `removals`, and for each
+    /// replica beyond the count of a service that is up. Nodes that are down do not count.
     pub leftovers: Vec<ObjectVerdict>,
+    /// The replicas that have to go, but whose node is down.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<UnreachableReplica>,
+}
+
+/// A replica that is no longer wanted, and may still run on a node that is down.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UnreachableReplica {
+    /// The replica.
+    pub key: ReplicaKey,
+    /// The name of its node.
+    pub node: String,
+    /// Whether it has data there.
+    pub has_data: bool,
+}
+
+impl std::fmt::Display for UnreachableReplica {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} is down, and stops `{}` when it returns", self.node, self.key)
+    }
 }
 
 /// The verdict on a service or on one of its replicas.

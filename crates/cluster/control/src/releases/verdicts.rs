@@ -24,7 +24,8 @@ impl ReleasesHandle<'_> {
     /// Returns how far the generations, replicas and releases of a wait have got, and whether they work now.
     pub async fn verdicts(self, request: &VerdictRequest) -> Result<VerdictList, Error> {
         let mut list = self.stored_verdicts(request).await?;
-        for verdict in &mut list.items {
+        let mut items = std::mem::take(&mut list.items);
+        for verdict in &mut items {
             let ObjectKey { group, name, .. } = &verdict.key;
             let views = if verdict.status.state.is_up() {
                 self.control.replicas().replica_views(Some(group), Some(name))?.1
@@ -32,9 +33,11 @@ impl ReleasesHandle<'_> {
                 Vec::new()
             };
 
+            self.add_surplus(&verdict.key, &views, &mut list)?;
             let wanted = views.iter().filter(|view| view.assignment.is_some());
             verdict.add_present_state(wanted.map(|view| &view.status), now());
         }
+        list.items = items;
 
         let mut replicas = BTreeMap::<_, Vec<_>>::new();
         for replica in request.replicas.iter().collect::<BTreeSet<_>>() {
@@ -72,9 +75,9 @@ impl ReleasesHandle<'_> {
         let mut list = VerdictList {
             revision: self.control.revision(),
             is_judged: true,
-            leftovers: self.leftovers(&request.removals).await?,
             ..VerdictList::default()
         };
+        self.add_leftovers(&request.removals, &mut list).await?;
 
         // Until the leader has seen a release, its verdicts are about the previous attempt.
         let mut unseen = BTreeSet::new();

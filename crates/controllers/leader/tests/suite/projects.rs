@@ -465,6 +465,26 @@ async fn a_release_or_replica_that_a_wait_names_twice_is_answered_once() {
     assert_eq!((answer.orphans, answer.items.len()), (release.orphans, 1));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_learns_of_surplus_replicas_and_of_their_nodes_that_are_down() {
+    let project = Project::new().await;
+    project.ship(&service("web", "1", ""), ReleaseState::Ready).await;
+
+    let (control, web) = (&project.it.control, |index| ReplicaKey::new("g", "web", index));
+    let health = serde_json::json!({"state": smr_model::Health::Down, "since": smr_control::now()});
+    crate::support::put(control, smr_keyspace::HEALTH.path(9), &health).await;
+    report(control, &web(2), 1, 1, ReplicaState::Running).await;
+    report(control, &web(3), 9, 1, ReplicaState::Running).await;
+
+    let services = vec![AwaitedService { key: key("web"), generation: 0, is_required: true }];
+    let request = VerdictRequest { services, ..VerdictRequest::default() };
+    let answer = control.releases().verdicts(&request).await.unwrap();
+
+    assert_eq!(answer.leftovers.len(), 1);
+    assert!(answer.leftovers[0].status.message.contains("web-2"), "{answer:?}");
+    assert_eq!(answer.unreachable.into_iter().map(|it| it.key).collect::<Vec<_>>(), [web(3)]);
+}
+
 /// Two users apply at once, some steps fail, and the leader is replaced at random moments.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_applies_end_as_one_of_them_and_release_no_code_of_a_failed_step() {

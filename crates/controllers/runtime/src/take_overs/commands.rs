@@ -392,7 +392,10 @@ impl Runner {
         let removals =
             services.into_iter().map(|key| smr_wire::AwaitedRemoval { key, revision }).collect();
         let request = VerdictRequest { removals, ..VerdictRequest::default() };
-        while !self.control.releases().verdicts(&request).await?.leftovers.is_empty()
+        let has_replicas = |list: smr_wire::VerdictList| {
+            !list.leftovers.is_empty() || !list.unreachable.is_empty()
+        };
+        while has_replicas(self.control.releases().verdicts(&request).await?)
             || self.has_replica_container().await?
         {
             sleep(POLL_INTERVAL).await;

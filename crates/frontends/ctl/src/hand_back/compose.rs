@@ -88,7 +88,15 @@ pub(super) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let _ignored = [SignalKind::hangup(), SignalKind::interrupt()].map(signal);
     let removed = client.delete_project(&stored.name, &DeleteQuery::default()).await?;
     let started = async {
-        waiting::removed(settings, &client, &[removed], Vec::new(), args.timeout.0).await?;
+        waiting::removed(
+            settings,
+            &client,
+            &[removed],
+            Vec::new(),
+            args.timeout.0,
+            waiting::DownNodes::Await,
+        )
+        .await?;
 
         // The cluster removes a volume that an image declares if it is empty.
         for mount in plan.mounts.iter().filter(|mount| !mount.source.starts_with('/')) {

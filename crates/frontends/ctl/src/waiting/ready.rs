@@ -96,7 +96,7 @@ async fn follow(
     // As streams, the two keep their requests in flight while the other one delivers.
     let answers = futures_util::stream::unfold(verdicts, async |mut verdicts| {
         let ending = verdicts.next().await;
-        Some(((ending, verdicts.blockers()), verdicts))
+        Some(((ending, verdicts.blockers(), verdicts.warnings()), verdicts))
     });
     let updates = futures_util::stream::unfold(
         Watch::new(client, display.screen.printer),
@@ -113,9 +113,12 @@ async fn follow(
         }
 
         tokio::select! {
-            Some((end, blockers)) = answers.next(), if ending.is_none() => {
+            Some((end, blockers, warnings)) = answers.next(), if ending.is_none() => {
                 ending = end?;
                 display.set_blockers(blockers);
+                if ending.is_some() {
+                    display.print(&warnings);
+                }
             }
             Some(update) = updates.next() => match update? {
                 WatchUpdate::Restarted => wait.restart(),

@@ -5,11 +5,20 @@ use std::{collections::BTreeSet, time::Duration};
 use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_client::Client;
 use smr_model::ObjectKey;
-use smr_wire::{AwaitedRemoval, DeleteResponse, VerdictRequest};
+use smr_wire::{AwaitedRemoval, DeleteResponse, VerdictList, VerdictRequest};
 use tokio::time::{sleep, timeout_at};
 
 use super::{RECONNECT_DELAY, Screen};
 use crate::inventory::POLL_INTERVAL;
+
+/// What a wait does about replicas on nodes that are down.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DownNodes {
+    /// It names them in a warning.
+    Skip,
+    /// It waits for them, because something else is about to use their data.
+    Await,
+}
 
 /// Waits for the deleted objects, and for those that the leader has `pruned` with them.
 pub(crate) async fn removed(
@@ -18,6 +27,7 @@ pub(crate) async fn removed(
     responses: &[DeleteResponse],
     pruned: Vec<ObjectKey>,
     limit: Duration,
+    down_nodes: DownNodes,
 ) -> Result<(), Error> {
     let deleted = responses
         .iter()
@@ -29,43 +39,53 @@ pub(crate) async fn removed(
     let deadline = sleep(limit).deadline();
     let mut screen = Screen::new(settings.printer);
     let mut missing = Vec::new();
-    let outcome = timeout_at(deadline, follow(client, removals, &mut missing, &mut screen)).await;
+    let following = follow(client, removals, down_nodes, &mut missing, &mut screen);
+    let outcome = timeout_at(deadline, following).await;
     screen.clear();
 
     match outcome {
-        Ok(result) => Ok(result?),
+        Ok(skipped) => {
+            for line in skipped? {
+                settings.printer.note(format_args!("warning: {line}"));
+            }
+            Ok(())
+        }
         Err(_) => {
             Err(Error::WaitTimeout { what: "gone".to_owned(), seconds: limit.as_secs(), missing })
         }
     }
 }
 
-/// Asks until nothing is left, and keeps the last answer in `missing`.
+/// Asks until nothing is left, and keeps the last answer in `missing`. Returns a line for each replica
+/// that it has skipped.
 async fn follow(
     client: &Client,
     removals: Vec<AwaitedRemoval>,
+    down_nodes: DownNodes,
     missing: &mut Vec<String>,
     screen: &mut Screen,
-) -> Result<(), smr_client::Error> {
+) -> Result<Vec<String>, smr_client::Error> {
     let mut request = VerdictRequest { removals, ..VerdictRequest::default() };
 
     loop {
-        let leftovers = match client.verdicts(&request).await {
+        let VerdictList { leftovers, unreachable, .. } = match client.verdicts(&request).await {
             Err(error) if error.is_transient() => {
                 *missing = vec![error.to_string()];
                 sleep(RECONNECT_DELAY).await;
                 continue;
             }
-            answer => answer?.leftovers,
+            answer => answer?,
         };
-        if leftovers.is_empty() {
-            return Ok(());
+        let skipped: Vec<String> = unreachable.iter().map(ToString::to_string).collect();
+        if leftovers.is_empty() && (skipped.is_empty() || down_nodes == DownNodes::Skip) {
+            return Ok(skipped);
         }
 
-        let remaining: BTreeSet<_> = leftovers.iter().map(|leftover| &leftover.key).collect();
+        let mut remaining: BTreeSet<_> = leftovers.iter().map(|it| it.key.clone()).collect();
+        remaining.extend(unreachable.iter().map(|it| it.key.object()));
         request.removals.retain(|removal| remaining.contains(&removal.key));
 
-        *missing = leftovers.into_iter().map(|leftover| leftover.status.message).collect();
+        *missing = leftovers.into_iter().map(|it| it.status.message).chain(skipped).collect();
         if screen.redraws {
             screen.draw(missing);
         }

@@ -131,6 +131,10 @@ impl<'a> Verdicts<'a> {
         if !broken.is_empty() {
             return Some(Ending::Broken(broken));
         }
+        // A replica that was scaled away may write to its volume until it has stopped.
+        if !self.latest.leftovers.is_empty() {
+            return None;
+        }
         if is_monitored && self.monitor.is_none() {
             return Some(Ending::Monitored);
         }
@@ -153,13 +157,25 @@ impl<'a> Verdicts<'a> {
         }
     }
 
-    /// Returns a line for each service that waits for another one.
+    /// Returns a line for each service that waits for another one, and for each replica that has yet to go.
     pub(super) fn blockers(&self) -> Vec<String> {
         let items = self.latest.items.iter();
         let held = items.filter(|item| {
             item.status.state == ReleaseState::Progressing && !item.status.message.is_empty()
         });
-        held.map(|item| format!("{}: {}", item.key, item.status.message)).collect()
+        let held = held.map(|item| format!("{}: {}", item.key, item.status.message));
+
+        let surplus = self
+            .latest
+            .leftovers
+            .iter()
+            .map(|it| format!("waiting for the removal of {}", it.status.message));
+        held.chain(surplus).collect()
+    }
+
+    /// Returns a warning for each replica that has to go, but whose node is down.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.latest.unreachable.iter().map(|replica| format!("warning: {replica}")).collect()
     }
 }
 
@@ -187,6 +203,21 @@ pub(crate) async fn until_working(
     let timed_out =
         |_| Error::WaitTimeout { what: "ready".to_owned(), seconds: limit.as_secs(), missing };
     tokio::time::timeout(limit, outcome).await.map_err(timed_out)?
+}
+
+/// Fails if a replica that was scaled away may still write to its data, because its node is down.
+pub(crate) async fn require_surplus_stopped(client: &Client, key: ObjectKey) -> Result<(), Error> {
+    let services = vec![AwaitedService { key, generation: 0, is_required: false }];
+    let list = client.verdicts(&VerdictRequest { services, ..VerdictRequest::default() }).await?;
+    let Some(writer) = list.unreachable.iter().find(|it| it.has_data) else { return Ok(()) };
+
+    let message =
+        format!("`{}` may still write to its data, because {} is down", writer.key, writer.node);
+    let hint = format!(
+        "the new count is stored; bring the node back, or run `smrctl node rm {}` if it is permanently gone",
+        writer.node
+    );
+    Err(ApiError::new(Code::Conflict, message).hint(hint).into())
 }
 
 /// Returns the error for replicas that have become ready, and do not work now.
