@@ -102,10 +102,10 @@ pub use mobility::{
 };
 pub use natural::natural_cmp;
 pub use neighbour::{Creator, Neighbour, NeighbourMount, is_anonymous_volume};
-pub use own_names::{NamePlace, is_own_extension, unread_extension, unread_label};
 pub use node_volumes::{
     ListedVolume, NodeVolumes, VolumeRemoval, VolumeSearch, is_directory, is_on_one_node,
 };
+pub use own_names::{NamePlace, is_own_extension, unread_extension, unread_label};
 pub use parser::{
     Document, Parsed, Variable, Variables, ambiguous_mode, field_path, parse, parse_for_removal,
     parse_value, parse_variables, tree,

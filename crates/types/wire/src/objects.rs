@@ -271,6 +271,10 @@ pub struct DeleteQuery {
     /// refused if another one has its group.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub projects: String,
+    /// Where the files are, if they are one project that is named after its directory. The removal is refused
+    /// if an apply of them would be, as that of another application.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub origin: String,
     /// Also delete the `volume` objects among the documents, and the volumes that only the images of these
     /// `containers` objects declare, with their data. The objects may have been deleted before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

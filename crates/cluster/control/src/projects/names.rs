@@ -25,6 +25,7 @@ impl ProjectsHandle<'_> {
     pub async fn check_project_removal(
         self,
         names: &str,
+        origin: &str,
         body: &str,
         source: &str,
     ) -> Result<Vec<Warning>, Error> {
@@ -33,7 +34,8 @@ impl ProjectsHandle<'_> {
         }
         let definitions = Documents::read_encrypted(body, source)?.definitions;
         let names: Vec<String> = crate::objects::request::split_list(names).collect();
-        self.check_projects(&names, &definitions.iter().collect::<Vec<_>>()).await?;
+        let all: Vec<_> = definitions.iter().collect();
+        self.check_projects(&names, &all).await?;
 
         let planner = self.control.planner();
         let keys = definitions.iter().map(Definition::key).filter(|key| key.kind != Kind::Volume);
@@ -41,6 +43,7 @@ impl ProjectsHandle<'_> {
 
         let mut warnings = Vec::new();
         for name in &names {
+            planner.check_removal_origin(&project_group(name), origin, &all)?;
             for service in planner.services_left_by(&project_group(name), &removed)? {
                 let hint = format!(
                     "`smrctl remove {name}` removes the whole project, and `smrctl remove {service}` that service"

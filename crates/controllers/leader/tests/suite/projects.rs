@@ -231,7 +231,8 @@ async fn a_step_waits_for_a_later_one_that_an_earlier_release_has_started() {
     let project = Project::new().await;
     let file = |tag| with_step("web", tag, "") + &with_step("worker", "slow", "");
     apply(&project.it.control, &file("1")).await;
-    let runs = || project.it.generations("worker-pre-1") == [1] && project.it.is_ready("worker-pre-1");
+    let runs =
+        || project.it.generations("worker-pre-1") == [1] && project.it.is_ready("worker-pre-1");
     project.it.until("the second step", runs).await;
 
     apply(&project.it.control, &file("2")).await;

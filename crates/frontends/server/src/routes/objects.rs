@@ -93,7 +93,11 @@ pub(super) async fn remove(
     Text(body): Text,
 ) -> Result<Json<DeleteResponse>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
-    let left = api.control.projects().check_project_removal(&query.projects, &body, source).await?;
+    let left = api
+        .control
+        .projects()
+        .check_project_removal(&query.projects, &query.origin, &body, source)
+        .await?;
     let mut done = if query.volumes {
         api.control.projects().remove_with_volumes(&body, source, &caller.actor()).await?
     } else {

@@ -341,8 +341,10 @@ fn ordered_steps<'a>(members: &[Member<'a>]) -> Vec<&'a str> {
         if is_expanded {
             steps.extend(is_step(position).then(|| member.name()));
         } else if seen.insert(position) {
-            let dependencies: BTreeSet<usize> =
-                member.dependencies().filter_map(|(name, _)| positions.get(name).copied()).collect();
+            let dependencies: BTreeSet<usize> = member
+                .dependencies()
+                .filter_map(|(name, _)| positions.get(name).copied())
+                .collect();
             open.push((position, true));
             open.extend(dependencies.into_iter().rev().map(|it| (it, false)));
         }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use smr_keyspace::ProjectName;
+use smr_keyspace::{PROJECT_NAMES, ProjectName, RELEASES};
 use smr_model::{Definition, Kind, ProjectRelease, Spec, full_image_name, spec::ContainersSpec};
 use smr_wire::ErrorDetail;
 
@@ -16,6 +16,24 @@ use crate::{ComposeInput, Error, Planner};
 const KEPT_ORIGINS: usize = 8;
 
 impl Planner<'_> {
+    /// Refuses to remove a project's objects by the file of another application, which is named after
+    /// its directory `origin`.
+    pub fn check_removal_origin(
+        &self,
+        group: &str,
+        origin: &str,
+        all: &[&Definition],
+    ) -> Result<(), Error> {
+        let Some(mut project) = self.row(&PROJECT_NAMES.key(group))? else { return Ok(()) };
+        let compose = ComposeInput {
+            origin: origin.to_owned(),
+            is_whole_project: true,
+            is_name_derived: true,
+            ..ComposeInput::default()
+        };
+        self.admit_origin(&mut project, &compose, self.row(&RELEASES.key(group))?.as_ref(), all)
+    }
+
     /// Adds the origin of an apply to its project, or refuses it. `release` is the project's last one.
     pub(crate) fn admit_origin(
         &self,
@@ -50,8 +68,8 @@ impl Planner<'_> {
                  directory, and lacks {missing}"
             );
             let hint = format!(
-                "give another application its own name with `name:` or `-p`; if it is the same one, apply it \
-                 with `-p {name}`"
+                "give another application its own name with `name:` or `-p`; if it is the same one, add \
+                 `-p {name}`"
             );
             let detail = ErrorDetail { message, hint: Some(hint), ..ErrorDetail::default() };
             return Err(Error::Invalid { details: vec![detail] });

@@ -144,6 +144,11 @@ fn another_origin_is_refused_if_it_lacks_a_host_a_service_or_an_image() {
         assert!(said.contains(missing) && said.contains("`acme/blog/deploy`"), "{said}");
     }
 
+    let removal = definitions(&file(&other_host));
+    let removal: Vec<_> = removal.iter().collect();
+    let check = |origin| map.planner().check_removal_origin("deploy", origin, &removal);
+    assert!(check("acme/wiki/deploy").is_err() && check("acme/blog/deploy").is_ok());
+
     let mut insisted = wiki(&other_host);
     insisted.compose.is_name_derived = false;
     apply(&mut map, &insisted);
