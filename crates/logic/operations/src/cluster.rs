@@ -26,7 +26,7 @@ pub use self::{
     recovery::DataReport,
     restores::SnapshotRequest,
 };
-use crate::plan::{Plan, Result};
+use crate::plan::{Plan, Result, unless_refused};
 
 /// A decision of the leader. Each is a transaction of its own, and may be repeated at any time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +74,13 @@ impl Plan<'_> {
         for ((first, node), copy, _) in COPIES.readable(&self.records.range(COPIES.query())?) {
             if replicas.contains(&first) || copy.set.sources().any(|it| sources.contains(it)) {
                 tracking.push(Duty::TrackCopy(first, node));
+            }
+        }
+        // A volume joins its project's standby at once, and not at the next update.
+        for replica in replicas.clone() {
+            if self.defined_replica(&replica)?.is_some_and(|it| it.wants_project_set()) {
+                let joined = unless_refused(self.project_set(&replica))?.flatten();
+                replicas.extend(joined.map(|it| it.first().clone()));
             }
         }
         let copy_duties = replicas

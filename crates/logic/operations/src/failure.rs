@@ -86,6 +86,8 @@ pub enum Failure {
     CopyDiscarded,
     /// The copy has earlier data under the name of this volume.
     OtherData(String),
+    /// A restore has begun to replace the files of this volume.
+    BeingRestored(String),
     /// This volume is lost or doubted. The message outlasts that state, so it must not advise a way out.
     FilesGone(String),
     /// This volume of an earlier release has lost its files.
@@ -253,6 +255,7 @@ impl Failure {
             }
             Self::CopyDiscarded => "its copy was discarded or promoted".to_owned(),
             Self::OtherData(source) => format!("the copy has other data than `{source}` has now, and is not overwritten"),
+            Self::BeingRestored(source) => format!("the restore of `{source}` is not complete"),
             Self::FilesGone(source) => {
                 format!("`{source}` was found without its files; `smrctl volume ls` shows its state and the ways out")
             }

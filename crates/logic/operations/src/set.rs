@@ -32,6 +32,18 @@ impl DefinedReplica {
         self.spec()?.standby.as_deref()
     }
 
+    /// Returns whether it asks to be in one set with the other data of its project.
+    pub(crate) fn wants_project_set(&self) -> bool {
+        self.standby().is_some_and(|it| it.together)
+    }
+
+    /// Returns whether it is scaled to 0, and stays in its project's set so that its data keeps a standby.
+    pub(crate) fn is_dormant(&self) -> bool {
+        self.wants_project_set()
+            && self.member.key.index == 1
+            && self.spec().is_some_and(|it| it.replica_count() == 0)
+    }
+
     pub(crate) fn has_host_path(&self, path: &str) -> bool {
         let Spec::Containers(spec, init) = &self.definition.spec else { return false };
         let mut mounts = spec.volumes.iter().chain(init.iter().flat_map(|it| &it.volumes));
@@ -44,14 +56,20 @@ impl DefinedReplica {
 pub(crate) struct Extras {
     /// Volumes of earlier releases, which a rollback needs.
     pub(crate) sources: BTreeSet<String>,
-    /// Replicas that only read a volume, and so have no record of it.
-    pub(crate) readers: Vec<ReplicaKey>,
+    /// Replicas that no shared record leads to: those that only read a volume, and those of the project.
+    pub(crate) members: Vec<ReplicaKey>,
 }
 
 impl Extras {
     /// Keeps the volumes of an earlier set, even if a release has dropped them since.
     pub(crate) fn keeping(set: &DataSet) -> Self {
-        Self { sources: set.sources().map(str::to_owned).collect(), readers: Vec::new() }
+        Self { sources: set.sources().map(str::to_owned).collect(), members: Vec::new() }
+    }
+
+    /// Keeps the replicas of a set.
+    pub(crate) fn with_members_of(mut self, set: &DataSet) -> Self {
+        self.members.extend(set.members.iter().map(|it| it.key.clone()));
+        self
     }
 }
 
@@ -101,7 +119,7 @@ pub(crate) fn data_set(
 
     let mut members = vec![first];
     let mut seen = BTreeSet::from([replica]);
-    members.extend(extras.readers.iter().filter(|key| seen.insert(key)).filter_map(load));
+    members.extend(extras.members.iter().filter(|key| seen.insert(key)).filter_map(load));
     let mut next = 0;
     while let Some(member) = members.get(next) {
         let is_namesake = |volume: &LocatedVolume| {
@@ -128,8 +146,12 @@ pub(crate) fn data_set(
         next += 1;
     }
 
+    // Copies and runs are stored under the first replica, so a project's new service must not take that place.
     members.sort_by_key(|Pinned { replica, pins }| {
-        (pins.is_empty(), replica.standby().is_none(), replica.member.key.clone())
+        let seniority = replica
+            .wants_project_set()
+            .then(|| (replica.is_dormant(), pins.iter().map(|(it, _)| it.since).min()));
+        (pins.is_empty(), replica.standby().is_none(), seniority, replica.member.key.clone())
     });
     for Pinned { replica, pins } in &members {
         for (volume, _) in pins {

@@ -1,6 +1,7 @@
 //! Single decisions on a small keyspace. `smr-sim` runs them together, with faults.
 
 mod identity;
+mod projects;
 mod recovery;
 mod removals;
 mod restored;

@@ -63,6 +63,7 @@ impl Definition {
 fn new_container_fields(spec: &ContainersSpec) -> Vec<String> {
     let fields = [
         ("volumesFrom", !spec.volumes_from.is_empty()),
+        ("standby.together", spec.standby.as_ref().is_some_and(|it| it.together)),
         ("postStart", !spec.post_start.is_empty()),
         ("preStop", !spec.pre_stop.is_empty()),
         ("healthcheck", spec.healthcheck.as_ref().is_some_and(|it| it.inherits_command())),

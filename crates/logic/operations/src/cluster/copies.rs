@@ -90,9 +90,12 @@ impl Plan<'_> {
         if self.abandon_restore(&stored)? {
             return Ok(Some(stored.first));
         }
-        let Some(placed) = self.set_with(&stored.first, &Extras::keeping(&stored.copy.set))? else {
+        let mut extras = Extras::keeping(&stored.copy.set);
+        let Some(own) = self.set_with(&stored.first, &extras)? else {
             return self.revive_forgotten(stored);
         };
+        extras.members = self.members_in(&stored, own.node)?;
+        let placed = self.set_with(&stored.first, &extras)?.unwrap_or(own);
         let name = self.node_name(node);
         let state = stored.copy.state;
         if !matches!(state, CopyState::Old | CopyState::Diverged) {
@@ -138,7 +141,8 @@ impl Plan<'_> {
         mut placed: PlacedSet,
         stored: &StoredCopy,
     ) -> Result<PlacedSet> {
-        let mounted = self.placed_set(placed.first())?.map(|it| it.set).unwrap_or_default();
+        let extras = Extras::default().with_members_of(&placed.set);
+        let mounted = self.set_with(placed.first(), &extras)?.map(|it| it.set).unwrap_or_default();
         if let Some(source) = mounted.sources().find(|source| !stored.copy.has_volume(source)) {
             let holder = self
                 .holders(placed.node, source)?

@@ -3,8 +3,7 @@
 use jiff::{SignedDuration, Timestamp};
 use smr_keyspace::{LOCATIONS, NODE_SETTINGS, STATUSES};
 use smr_model::{
-    Availability, CheckState, CopyState, EngineState, FailoverCheck, ReasonCode, ReplicaKey,
-    VolumeCopy,
+    Availability, CheckState, EngineState, FailoverCheck, ReasonCode, ReplicaKey, VolumeCopy,
 };
 
 use super::standby::RETRY_DELAY;
@@ -88,7 +87,7 @@ impl Plan<'_> {
         let name = replica.generated_name();
         let hint =
             "`smrctl volume ls` lists the copies; `smrctl volume restore --node` uses a backup";
-        let Some(placed) = self.set_for_standby(replica)? else {
+        let Some((placed, standby)) = self.set_for_failover(replica)? else {
             return refused(format!("no data pins {name}"), hint);
         };
         if self.is_intact(&placed)? {
@@ -98,10 +97,7 @@ impl Plan<'_> {
             );
             return refused(message, "`smrctl volume move` loses nothing");
         }
-        let copies = self.copies_of(placed.first())?;
-        let Some(standby) =
-            copies.into_iter().find(|stored| stored.copy.state == CopyState::Standby)
-        else {
+        let Some(standby) = standby else {
             return refused(format!("{name} has no complete standby"), hint);
         };
         let placed = self.part_in_copy(placed, &standby)?;
@@ -125,6 +121,12 @@ impl Plan<'_> {
         Ok((placed, standby))
     }
 
+    /// Returns whether a member has no say in `failoverAfter`. A step cannot even be given that field.
+    pub(super) fn never_serves(&self, member: &ReplicaKey) -> Result<bool> {
+        let defined = self.defined_replica(member)?;
+        Ok(defined.is_some_and(|it| it.is_dormant() || it.definition.step_of().is_some()))
+    }
+
     /// Fails over if every replica of the set asks for that, and its node has stopped them by now.
     pub(super) fn fail_over_when_due(&mut self, replica: &ReplicaKey) -> Result<Option<Timestamp>> {
         let Some((placed, standby)) = unless_refused(self.usable_standby(replica))? else {
@@ -141,6 +143,9 @@ impl Plan<'_> {
             let record = self.guard(&LOCATIONS.key(&member.key))?.unwrap_or_default();
             if record.volumes.iter().any(|it| it.facts.is_held) {
                 return Ok(None);
+            }
+            if member.key != *placed.first() && self.never_serves(&member.key)? {
+                continue;
             }
             match self
                 .assigned_replica(&member.key)?

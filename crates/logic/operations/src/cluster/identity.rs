@@ -118,7 +118,7 @@ impl Plan<'_> {
     /// Returns the set that a copy belongs to now. If its object is gone, another may have its volumes.
     fn owner_of(&self, first: &ReplicaKey, copy: &VolumeCopy) -> Result<Option<PlacedSet>> {
         if self.row_exists(&OBJECTS.key(first.object()))? {
-            return Ok(unless_refused(self.placed_set(first))?.flatten());
+            return self.set_around(first, copy);
         }
         let former = self.read(&LOCATIONS.key(first))?.unwrap_or_default();
         for (key, known) in self.locations()?.iter() {
@@ -127,11 +127,22 @@ impl Plan<'_> {
                 let is_same_data = (id.is_some() && id.as_ref() == copy.ids.get(&volume.source))
                     || former.find(volume).is_some_and(|it| it.node == volume.node);
                 if is_same_data && self.written_volumes(key)?.contains(volume) {
-                    return Ok(unless_refused(self.placed_set(key))?.flatten());
+                    return self.set_around(key, copy);
                 }
             }
         }
         Ok(None)
+    }
+
+    /// Returns the set of a replica, with its project if the copy is the standby of that.
+    fn set_around(&self, replica: &ReplicaKey, copy: &VolumeCopy) -> Result<Option<PlacedSet>> {
+        if copy.state.is_updated()
+            && let Some(joined) = unless_refused(self.project_set(replica))?.flatten()
+            && copy.set.has(joined.first())
+        {
+            return Ok(Some(joined));
+        }
+        Ok(unless_refused(self.placed_set(replica))?.flatten())
     }
 
     /// Notes which data on `node` a copy has.

@@ -205,10 +205,7 @@ impl Plan<'_> {
                 && (placed.set == copy.set
                     || (*task == Task::Standby && placed.set.volumes == copy.set.volumes))
         };
-        let mut extras = Extras::keeping(&copy.set);
-        if task.relocates() {
-            extras.readers.extend(copy.set.members.iter().map(|it| it.key.clone()));
-        }
+        let extras = Extras::keeping(&copy.set).with_members_of(&copy.set);
         let Some(placed) =
             unless_refused(self.set_with(&key.replica, &extras))?.flatten().filter(is_unchanged)
         else {

@@ -174,6 +174,7 @@ impl Plan<'_> {
     ) -> Result<bool> {
         volumes.iter().try_for_each(|it| self.refuse_if_being_removed(node, &it.source))?;
         let relocations = self.relocations_for_restore(replica, volumes, node)?;
+        self.protect_project_set(replica, node)?;
         // A set that cannot be copied can still be restored.
         if let Some(placed) = unless_refused(self.placed_set(replica))?.flatten() {
             self.refuse_during(&placed, Task::relocates)?;

@@ -51,6 +51,16 @@ impl Plan<'_> {
         if self.assigned_replica(replica)?.is_none() {
             return Ok(None);
         }
+        // After a move, another member may be the first. Its standby is about to get this name.
+        let is_inherited = |stored: &StoredCopy| {
+            stored.copy.state.is_updated()
+                && stored.copy.set.has(replica)
+                && stored.first != *replica
+                && placed.set.has(&stored.first)
+        };
+        if standbys.is_empty() && self.copies()?.iter().any(is_inherited) {
+            return Ok(retry);
+        }
         // Prefer a seeding copy: it replaces the current standby when it is complete.
         let current = standbys.iter().min_by_key(|stored| stored.copy.state == CopyState::Standby);
         let best = self.node_for_standby(wanted, &placed, current)?;
@@ -157,6 +167,9 @@ impl Plan<'_> {
     fn failover_known_to_sender(&self, copy: &VolumeCopy) -> Result<Option<GoDuration>> {
         let mut longest = None;
         for member in &copy.set.members {
+            if self.never_serves(&member.key)? {
+                continue;
+            }
             let known = match self.assigned_replica(&member.key)? {
                 Some(current) if current.member == *member => {
                     current.standby().and_then(|it| it.failover_after)

@@ -147,8 +147,9 @@ impl Plan<'_> {
 
     /// Ends the updates of a set's standby, because older data is about to become the set's.
     pub(super) fn preserve_standby(&mut self, placed: &PlacedSet, except_on: u64) -> Result {
-        for stored in self.copies_of(placed.first())? {
-            if stored.copy.state == CopyState::Standby && stored.node != except_on {
+        for stored in self.copies()? {
+            let has_data = stored.first == *placed.first() || stored.copy.set.has(placed.first());
+            if has_data && stored.copy.state == CopyState::Standby && stored.node != except_on {
                 self.set_state(&stored, CopyState::Diverged)?;
             }
         }

@@ -109,13 +109,18 @@ impl Plan<'_> {
     ) -> Result {
         self.refuse_if_data(&placed.set, node, "choose another node")?;
         placed.set.sources().try_for_each(|source| self.refuse_if_being_removed(node, source))?;
-        for StoredCopy { first, copy, .. } in copies.iter().filter(|stored| stored.node == node) {
+        for stored in copies.iter().filter(|stored| stored.node == node) {
+            let StoredCopy { first, copy, .. } = stored;
             let is_in_the_way = if first == placed.first() {
                 !may_be_overwritten(copy) || self.has_other_data(copy, placed)?
+            } else if self.is_part_of(stored, placed)? {
+                false
             } else {
+                let mut former = copy.former_volumes.iter().flatten();
                 // The two would share a journal.
                 copy.renamed_from.as_ref() == Some(placed.first())
                     || copy.set.sources().any(|source| placed.set.overlaps(source))
+                    || former.any(|it| placed.set.overlaps(&it.source))
             };
             if is_in_the_way {
                 let name = self.node_name(node);
@@ -130,6 +135,41 @@ impl Plan<'_> {
                         smr_model::shell_word(source)
                     ),
                 );
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a copy is from before its replica joined this set, and so is a base for the set's copy.
+    fn is_part_of(&self, stored: &StoredCopy, placed: &PlacedSet) -> Result<bool> {
+        let StoredCopy { first, copy, .. } = stored;
+        Ok(placed.set.has(first)
+            && may_be_overwritten(copy)
+            && copy.set.sources().all(|source| placed.set.has_source(source))
+            && !self.has_other_data(copy, placed)?
+            && !self.is_working_on(first)?)
+    }
+
+    /// A receiver refuses files that its copy does not own. When sets join or part, those that another
+    /// copy has received pass to this one.
+    fn inherit_files(&mut self, copy: &mut VolumeCopy, placed: &PlacedSet, node: u64) -> Result {
+        for other in self.copies()? {
+            if other.node != node || other.first == *placed.first() {
+                continue;
+            }
+            let is_part = self.is_part_of(&other, placed)?;
+            if is_part {
+                self.forget_copy(&other)?;
+            }
+
+            for source in other.copy.owned.iter().filter(|it| placed.set.has_source(it)) {
+                let id = self.volume_data(placed.node, source)?.map(|it| it.id);
+                let is_left_over = !other.copy.set.has_source(source)
+                    && id.is_some_and(|id| other.copy.ids.get(source) == Some(&id));
+                let is_taken = is_part && other.copy.set.has_source(source);
+                if (is_taken || is_left_over) && !copy.owned.contains(source) {
+                    copy.owned.push(source.clone());
+                }
             }
         }
         Ok(())
@@ -208,6 +248,7 @@ impl Plan<'_> {
             Some(before) if before.state == CopyState::Standby => before.with_set(set),
             before => VolumeCopy::begun(state, set, before, self.now),
         };
+        self.inherit_files(&mut copy, placed, node)?;
         self.record_ids(&mut copy, placed.node)?;
         self.put(&row, &copy);
         Ok(())

@@ -80,6 +80,10 @@ impl Plan<'_> {
                 }
                 return Err(Failure::FilesGone(source.to_owned()));
             }
+            let holders = self.holders(node, source)?;
+            if holders.iter().any(|(key, it)| it.facts.is_incoming && copy.set.has(key)) {
+                return Err(Failure::BeingRestored(source.to_owned()));
+            }
             if copy.has_other_data(source, &data) {
                 return Err(Failure::OtherData(source.to_owned()));
             }

@@ -26,6 +26,10 @@ pub struct Standby {
     /// The copy takes over once the replica's node has been down this long; only by hand when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failover_after: Option<GoDuration>,
+    /// The services of a group that have this, and their data on one node, share one standby of one
+    /// moment. They also move and fail over together.
+    #[serde(skip_serializing_if = "is_default")]
+    pub together: bool,
 }
 
 impl Standby {
