@@ -17,6 +17,7 @@ mod own_labels;
 mod placement;
 mod ports;
 mod process;
+mod project_data;
 mod proxies;
 mod proxy_routes;
 mod routes;
@@ -37,6 +38,7 @@ use self::{
     content::{Contents, Directories},
     networks::Names,
     placement::Colocation,
+    project_data::Heirs,
 };
 use crate::{
     budget::LimitExceeded,
@@ -44,6 +46,7 @@ use crate::{
     files::Files,
     location::{Located, SourceLocation},
     model::Project,
+    mount::Mount,
     report::Report,
     service::Service,
 };
@@ -96,13 +99,17 @@ pub fn convert(
         report.report_limit(&first.location, "services", &excess);
         return Vec::new();
     }
+    let conditions = DependencyConditions::from_project(project);
+    let is_data = |mount: &Mount| mounts::is_data(mount, target.local, files, &directories);
+    let heirs = Heirs::new(project, &step_owners, &conditions.completed, &is_data, report);
     let converter = Converter {
         project,
         group: object_name(&project.name),
         step_owners,
         convert_options: target,
         files,
-        conditions: DependencyConditions::from_project(project),
+        conditions,
+        heirs,
         colocation: neighbours,
         report,
         names: Names::from_project(project),
@@ -154,6 +161,7 @@ struct Converter<'a> {
     convert_options: ConvertOptions,
     files: &'a dyn Files,
     conditions: DependencyConditions,
+    heirs: Heirs<'a>,
     colocation: Colocation,
     names: Names,
     directories: Directories,

@@ -379,7 +379,22 @@ impl<'a> Loader<'a> {
             included = included.merge(self.include(&include, source, variables, chain));
         }
         self.extend(path, &mut model, &included, variables);
+        self.refuse_included_settings(&model, &included);
         included.merge(model)
+    }
+
+    /// An included file must not decide where the data of the whole project is sent.
+    fn refuse_included_settings(&mut self, model: &Model, included: &Model) {
+        for (key, own, theirs) in [
+            ("x-backup", &model.x_backup, &included.x_backup),
+            ("x-standby", &model.x_standby, &included.x_standby),
+        ] {
+            if let (None, Some(theirs)) = (own, theirs) {
+                let message = "is in an included file, but would apply to the whole project";
+                let hint = format!("also write `{key}` in the including file, or `{key}: off`");
+                self.report.error(&theirs.location, key, message, &hint);
+            }
+        }
     }
 
     /// Resolves `extends`. Separate from [`Self::model`], which recurses for each included file and

@@ -23,6 +23,8 @@ fields! {
         volumes: Table<Volume>,
         configs: Table<FileObject>,
         secrets: Table<FileObject>,
+        x_backup as "x-backup": RawValue,
+        x_standby as "x-standby": RawValue,
     }
 }
 
@@ -30,7 +32,14 @@ impl Read for Model {
     fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
         let misplaced: &[(&str, &[&str])] =
             &[("this is a service field; indent it under the service name", Service::FIELDS)];
-        Self::read_fields(node, reader, misplaced)
+        let mut model = Self::read_fields(node, reader, misplaced)?;
+
+        // With an anchor, an extension is a template that services use by name.
+        let Content::Map(entries) = &node.content else { return Some(model) };
+        let is_setting = |key: &str| !entries.iter().any(|it| it.key == key && it.has_anchor);
+        model.x_backup = model.x_backup.filter(|_| is_setting("x-backup"));
+        model.x_standby = model.x_standby.filter(|_| is_setting("x-standby"));
+        Some(model)
     }
 
     fn merge(self, overlay: Self) -> Self {
@@ -254,6 +263,10 @@ pub struct Project {
     pub configs: Table<FileObject>,
     /// The secrets that services use.
     pub secrets: Table<FileObject>,
+    /// The top-level `x-backup`, which services with data inherit.
+    pub(crate) backup: Option<Located<RawValue>>,
+    /// The same for `x-standby`.
+    pub(crate) standby: Option<Located<RawValue>>,
     /// Values of the variables that configs and secrets take their content from, and that builds and steps name.
     pub(crate) variables: std::collections::BTreeMap<String, String>,
 }
@@ -274,6 +287,11 @@ impl Serialize for Project {
         }
         if !self.secrets.is_default() {
             map.serialize_entry("secrets", &self.secrets)?;
+        }
+        for (key, settings) in [("x-backup", &self.backup), ("x-standby", &self.standby)] {
+            if let Some(settings) = settings {
+                map.serialize_entry(key, settings)?;
+            }
         }
         map.end()
     }

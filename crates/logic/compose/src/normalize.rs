@@ -38,6 +38,8 @@ pub(crate) fn project(
         volumes: model.volumes.map(|it| it.value).unwrap_or_default(),
         configs: model.configs.map(|it| it.value).unwrap_or_default(),
         secrets: model.secrets.map(|it| it.value).unwrap_or_default(),
+        backup: model.x_backup,
+        standby: model.x_standby,
         ..Project::default()
     };
     record_variables(&mut project, variables);

@@ -149,11 +149,19 @@ pub(super) fn written_paths(
     let services = project.services.entries.iter();
     let mounts = services.flat_map(|(_, it)| it.volumes.iter().flat_map(|it| &it.0));
     let mounts = mounts.filter(|mount| !mount.is_read_only() && !is_absolute(mount));
-    let is_data = |mount: &Located<Mount>| {
-        let destination = destination(mount, local, files, directories);
-        matches!(destination, Destination::Host { is_data: true } | Destination::Volume { .. })
-    };
-    mounts.filter(|it| is_data(it)).filter_map(|it| Some(it.path()?.path.clone())).collect()
+    let written = mounts.filter(|it| is_data(it, local, files, directories));
+    written.filter_map(|it| Some(it.path()?.path.clone())).collect()
+}
+
+/// Returns whether the files of a mounted path exist on only one node.
+pub(super) fn is_data(
+    mount: &Mount,
+    local: bool,
+    files: &dyn Files,
+    directories: &Directories,
+) -> bool {
+    let destination = destination(mount, local, files, directories);
+    matches!(destination, Destination::Host { is_data: true } | Destination::Volume { .. })
 }
 
 /// An individually mounted file.

@@ -3,7 +3,7 @@
 use serde_json::json;
 use smr_jobs::schedules_in_labels;
 
-use super::{Converter, routes::yaml};
+use super::{Converter, project_data::is_off, routes::yaml};
 use crate::{document::Map, location::Located, service::Service};
 
 impl Converter<'_> {
@@ -21,13 +21,16 @@ impl Converter<'_> {
             self.warning(name, "labels", at, message, "");
         }
         let jobs = (!found.jobs.is_empty()).then(|| json!(found.jobs));
+        let (backup, standby) =
+            (self.heirs.backup(name, service), self.heirs.standby(name, service));
         for (field, written, labelled) in [
             ("schedule", &service.x_schedule, found.schedule.map(|it| json!(it))),
             ("jobs", &service.x_jobs, jobs),
-            ("backup", &service.x_backup, found.backup.map(|it| json!(it))),
-            ("standby", &service.x_standby, found.standby.map(|it| json!(it))),
+            ("backup", &backup, found.backup.map(|it| json!(it))),
+            ("standby", &standby, found.standby.map(|it| json!(it))),
         ] {
             match (written, labelled) {
+                (Some(written), _) if matches!(field, "backup" | "standby") && is_off(written) => {}
                 (Some(written), _) => spec.put(field, yaml(&written.0), &written.location),
                 (None, Some(labelled)) => spec.put(field, yaml(&labelled), at),
                 (None, None) => {}

@@ -343,3 +343,60 @@ volumes: {data: }",
     assert_eq!(names(&second["dependencies"]), ["db", "web-pre-1"]);
     assert_eq!(names(&all["web"]["dependencies"]), ["db", "web-pre-1", "web-pre-2"]);
 }
+
+/// Returns one field of each service's `spec`, for a project with these top-level keys.
+fn inherited(field: &str, top: &str, services: &str) -> Value {
+    let all = specs(&format!("{top}\nservices:\n{services}\nvolumes: {{data: , files: , own: }}"));
+    let having = all.as_object().unwrap().iter().filter(|(_, spec)| !spec[field].is_null());
+    Value::Object(having.map(|(name, spec)| (name.clone(), spec[field].clone())).collect())
+}
+
+#[test]
+fn each_volume_is_saved_by_one_writer_with_the_settings_of_the_project() {
+    let services = "
+  init: {image: i, volumes: ['files:/files']}
+  web: {image: i, volumes: ['files:/files'], depends_on: {init: {condition: service_completed_successfully}}}
+  worker: {image: i, volumes: ['files:/in', 'own:/own']}
+  helper: {image: i, volumes: ['files:/files']}
+  db: {image: i, volumes: ['data:/data'], pre_start: [{command: [migrate]}], x-backup: {mode: stop}}
+  cache: {image: i, volumes: [/cache], x-backup: off}
+  scratch: {image: i, volumes: [/tmp], labels: {io.smr.movable: /tmp}}
+  proxy: {image: i, volumes: ['files:/files:ro', '/var/run/docker.sock:/var/run/docker.sock']}";
+    assert_eq!(
+        inherited("backup", "x-backup: {to: ops/offsite, mode: live}", services),
+        json!({
+            "web": {"to": "ops/offsite", "mode": "live"},
+            "worker": {"to": "ops/offsite", "mode": "live", "exclude": ["/in"]},
+            "db": {"to": "ops/offsite", "mode": "stop"},
+        })
+    );
+}
+
+#[test]
+fn a_top_level_key_with_an_anchor_is_only_a_template() {
+    let services = "
+  db: {image: i, volumes: ['data:/data'], x-backup: *nightly}
+  web: {image: i, volumes: ['files:/files']}";
+    assert_eq!(
+        inherited("backup", "x-backup: &nightly {to: ops/offsite}", services),
+        json!({"db": {"to": "ops/offsite"}})
+    );
+}
+
+#[test]
+fn services_share_the_standby_of_the_project_unless_they_need_another_copy() {
+    let services = "
+  db: {image: i, volumes: ['data:/data']}
+  web: {image: i, volumes: ['files:/files'], x-standby: {maxLoss: 1h}}
+  archive: {image: i, volumes: ['own:/own'], x-standby: {node: n3}}
+  cache: {image: i, volumes: [/cache], x-standby: off}
+  proxy: {image: i}";
+    let found = inherited("standby", "x-standby: {node: n2}", services);
+    let summary = found.as_object().unwrap().iter().map(|(name, standby)| {
+        (name.clone(), json!([standby["node"], standby["together"] == true]))
+    });
+    assert_eq!(
+        Value::Object(summary.collect()),
+        json!({"db": ["n2", true], "web": ["n2", true], "archive": ["n3", false]})
+    );
+}
