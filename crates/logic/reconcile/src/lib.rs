@@ -63,7 +63,7 @@ pub use health_output::describe_failed_check;
 pub use objects::Objects;
 pub use observed_container::ObservedContainer;
 pub use one_off::OneOff;
-pub use pin_notes::{DeployFacts, claim_note, deploy_notes, is_in_stack};
+pub use pin_notes::{DeployFacts, claim_note, deploy_notes, is_in_stack, project_notes};
 pub use plan::{
     Action, ActionError, ActionErrorKind, ActionKind, ContainerSlot, DesiredReplica, KeptReplica,
     Outcome, PREVIOUS_SUFFIX, Plan, PlannerState, RenderedTarget, Replica, fixed_part, is_previous,

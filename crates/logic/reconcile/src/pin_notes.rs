@@ -5,6 +5,7 @@ use smr_model::{
     DataMount, Definition, Exposure, GoDuration, MOVABLE_LABEL, Mobility, ReplicaKey,
     ReplicaVolumes, Spec, VolumeFacts, VolumeOrigin, VolumeScope,
     annotations::DOCKER_ID,
+    is_database_directory,
     spec::{ContainersSpec, RestartPolicy, Volume, VolumeType},
 };
 
@@ -50,6 +51,24 @@ pub fn deploy_notes(
     stored: Option<&Definition>,
     facts: &DeployFacts<'_>,
 ) -> Vec<String> {
+    notes_of(wanted, stored, facts, true)
+}
+
+/// Like [`deploy_notes`], without the mounts that pin: `apply` has one line for the data of a whole project.
+pub fn project_notes(
+    wanted: &Definition,
+    stored: Option<&Definition>,
+    facts: &DeployFacts<'_>,
+) -> Vec<String> {
+    notes_of(wanted, stored, facts, false)
+}
+
+fn notes_of(
+    wanted: &Definition,
+    stored: Option<&Definition>,
+    facts: &DeployFacts<'_>,
+    names_pins: bool,
+) -> Vec<String> {
     let mut notes = match &wanted.spec {
         Spec::Containers(spec, _) if spec.standby.is_some() => {
             let is_new =
@@ -63,7 +82,7 @@ pub fn deploy_notes(
             };
             is_new.then(note).into_iter().collect()
         }
-        _ => mount_notes(wanted, stored, facts),
+        _ => mount_notes(wanted, stored, facts, names_pins),
     };
     if stored.is_none_or(|it| one_node_note(it).is_none()) {
         notes.extend(one_node_note(wanted));
@@ -110,6 +129,7 @@ fn mount_notes(
     wanted: &Definition,
     stored: Option<&Definition>,
     facts: &DeployFacts<'_>,
+    names_pins: bool,
 ) -> Vec<String> {
     let Some(spec) = expecting_failover(wanted).filter(|_| stored != Some(wanted)) else {
         return Vec::new();
@@ -121,7 +141,7 @@ fn mount_notes(
     };
     let all = verdicts(wanted, facts);
     let pins: Vec<&Verdict> = all.iter().filter(|it| it.mobility == Mobility::Pinned).collect();
-    if pins.iter().any(|it| is_new(it) || it.is_outdated) {
+    if pins.iter().any(|it| (names_pins && is_new(it)) || it.is_outdated) {
         return vec![pin_note(wanted, spec, &pins)];
     }
     let mut shares = all.iter().filter(|it| it.mobility == Mobility::Shared && it.is_written);
@@ -149,6 +169,9 @@ pub fn claim_note(
     let spec = expecting_failover(definition).filter(|_| {
         !definition.meta.annotations.contains_key(DOCKER_ID) && definition.step_of().is_none()
     })?;
+    if spec.standby.is_some() {
+        return None;
+    }
     let is_new_pin = |it: &smr_model::LocatedVolume| {
         let is_of_image = it.kind == VolumeOrigin::Image
             && !spec.engine.anonymous_volumes.contains(&it.mount_point)
@@ -239,13 +262,21 @@ fn pin_note(definition: &Definition, spec: &ContainersSpec, pins: &[&Verdict]) -
     let mut causes: Vec<&str> =
         pins.iter().take(MAX_DESCRIBED).map(|it| it.cause.as_str()).collect();
     causes.extend((pins.len() > MAX_DESCRIBED).then_some("it has more such mounts"));
+    let (name, causes) = (display_name(definition, spec), causes.join(", and "));
+
+    // With the label, a database would start empty on another node.
+    if pins.iter().any(|it| is_database_directory(&spec.image, &it.path)) {
+        return format!(
+            "`{name}` does not fail over: {causes}. For a copy on another node, add the label \
+             `io.smr.standby.every=5m`, or `standby` in a definition"
+        );
+    }
+
     let paths: Vec<&str> =
         spec.movable_paths().chain(pins.iter().map(|it| it.path.as_str())).collect();
     format!(
-        "`{}` does not fail over: {}. If that data is disposable or on every node, add the label \
+        "`{name}` does not fail over: {causes}. If that data is disposable or on every node, add the label \
          `{MOVABLE_LABEL}={}`",
-        display_name(definition, spec),
-        causes.join(", and "),
         paths.join(",")
     )
 }

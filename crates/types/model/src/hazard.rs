@@ -357,6 +357,15 @@ impl Hazards {
     }
 }
 
+/// Returns whether a well-known database may keep its files at this path, whatever is mounted there.
+pub fn is_database_directory(image: &str, mount_point: &str) -> bool {
+    let mount_point = mount_point.to_owned();
+    is_database_storage(
+        image,
+        &Volume { kind: VolumeType::Volume, mount_point, ..Volume::default() },
+    )
+}
+
 /// Returns whether a well-known database keeps its files in a mount. The lock files of most of them name
 /// a process, and so do not keep out a server in another container.
 fn is_database_storage(image: &str, volume: &Volume) -> bool {

@@ -82,7 +82,7 @@ pub use digest::canonical_json;
 pub use disk::{DiskSpace, DiskState};
 pub use explain::{Explanation, FieldSummary, UnknownPath, explain, explainable_paths};
 pub use feature::{DEFINITIONS_VERSION, Feature, NodeFeatures, OlderNode, Support};
-pub use hazard::{Hazard, dump_hazard, hazards, login_hazards, new_hazard};
+pub use hazard::{Hazard, dump_hazard, hazards, is_database_directory, login_hazards, new_hazard};
 pub use host_need::HostNeed;
 pub use image::{
     ImageOffer, ImageQuery, ImageRequest, REGISTRIES_GROUP, copied_digest, copy_name,

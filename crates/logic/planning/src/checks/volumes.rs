@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::{DIRECTORIES, HOLDS, INVENTORIES, LOCATIONS, OBJECTS, service_of};
 use smr_model::{Definition, DirectorySource, Kind, MadeState, ObjectKey, ReplicaKey, Spec};
-use smr_reconcile::{DeployFacts, Hold, Writer, deploy_notes, hold_name, is_in_stack};
+use smr_reconcile::{
+    DeployFacts, Hold, Writer, deploy_notes, hold_name, is_in_stack, project_notes,
+};
 use smr_scheduler::{Cluster, Workload};
 use smr_wire::Warning;
 
@@ -17,7 +19,7 @@ impl Planner<'_> {
         apply: &ApplyRequest,
         definitions: &[Definition],
     ) -> Result<Vec<Warning>, Error> {
-        let mut warnings = self.pin_warnings(definitions, &[])?;
+        let mut warnings = self.failover_warnings(definitions, &[], Some(apply))?;
         for definition in definitions {
             warnings.extend(self.check_engine_name(definition)?);
             if apply.is_from_files {
@@ -106,6 +108,15 @@ impl Planner<'_> {
         definitions: &[Definition],
         image_volumes: &[String],
     ) -> Result<Vec<Warning>, Error> {
+        self.failover_warnings(definitions, image_volumes, None)
+    }
+
+    fn failover_warnings(
+        &self,
+        definitions: &[Definition],
+        image_volumes: &[String],
+        apply: Option<&ApplyRequest>,
+    ) -> Result<Vec<Warning>, Error> {
         let mut notes = Vec::new();
         let has_services = definitions.iter().any(|it| it.kind() == Kind::Containers);
         if !has_services || self.rows.nodes()?.members.len() < 2 {
@@ -125,7 +136,11 @@ impl Planner<'_> {
             let is_told = |it: &crate::DecryptedObject| it.generation > 1 || !is_in_stack(wanted);
             let stored = stored.filter(is_told).map(|it| it.definition);
             let facts = DeployFacts { objects: &objects, is_shared, recorded, image_volumes };
-            notes.extend(deploy_notes(wanted, stored.as_ref(), &facts));
+            notes.extend(if apply.is_some_and(|it| it.is_compose_service(&wanted.key())) {
+                project_notes(wanted, stored.as_ref(), &facts)
+            } else {
+                deploy_notes(wanted, stored.as_ref(), &facts)
+            });
             if stored.as_ref() != Some(wanted) {
                 notes.extend(self.standby_notes(wanted)?);
             }

@@ -174,6 +174,21 @@ fn a_pin_is_announced_once() {
 }
 
 #[test]
+fn a_database_is_never_called_disposable() {
+    let none = ReplicaVolumes::default();
+    let note = notes(&DATA.replace("/data", "/var/lib/postgresql/data"), None, &none);
+    assert!(note.contains("does not fail over") && !note.contains("movable"), "{note}");
+}
+
+#[test]
+fn the_services_of_a_project_do_not_each_announce_their_pins() {
+    let (objects, recorded) = (BTreeMap::new(), &ReplicaVolumes::default());
+    let facts =
+        DeployFacts { objects: &objects, is_shared: &|_| false, recorded, image_volumes: &[] };
+    assert_eq!(crate::project_notes(&definition(DATA), None, &facts).concat(), "");
+}
+
+#[test]
 fn changing_what_is_movable_needs_no_rollout() {
     for fields in ["movable: [/data]", "labels: {io.smr.movable: /data}"] {
         assert!(is_scale_only(&definition(DATA), &definition(&format!("{DATA}, {fields}"))));
