@@ -96,7 +96,7 @@ pub struct VolumeView {
     /// When it was first used there.
     #[schemars(with = "String")]
     pub since: Timestamp,
-    /// The backups of its replica; absent if its object has no `backup`.
+    /// Its latest backup by any replica; absent if no object that mounts it has `backup`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<crate::BackupState>,
     /// What is wrong with its data or its backups, and the ways out.

@@ -88,6 +88,7 @@ impl DataHandle<'_> {
             let last = last.filter(|_| !may_be_lacking);
             volume.backup = Some(BackupState { last, checked: last.and(success(DataJob::Check)) });
         }
+        share_backups(&mut list.items);
         Ok(list)
     }
 
@@ -135,14 +136,21 @@ impl DataHandle<'_> {
         /// The most names in the note.
         const SHOWN: usize = 3;
         let known = self.replica_volumes().ok().filter(|_| !self.control.is_restricted_worker())?;
-        let mut objects: Vec<JobKey> =
-            known.keys().map(|replica| data_job_key(replica, DataJob::Backup)).collect();
-        objects.dedup();
-        objects.retain(|job| {
-            let object = OBJECTS.key(ReplicaKey::new(&job.group, &job.name, 1).object());
-            self.control.has_row(&object).unwrap_or(false)
-                && !self.control.has_row(&job_state_key(job)).unwrap_or(true)
+        let mut saved: BTreeSet<(u64, &String)> = BTreeSet::new();
+        for (replica, record) in &known {
+            let job = job_state_key(&data_job_key(replica, DataJob::Backup));
+            if self.control.has_row(&job).unwrap_or(true) {
+                saved.extend(record.volumes.iter().map(|it| (it.node, &it.source)));
+            }
+        }
+
+        let unsaved = known.iter().filter(|(replica, record)| {
+            record.volumes.iter().any(|it| !saved.contains(&(it.node, &it.source)))
+                && self.control.has_row(&OBJECTS.key(replica.object())).unwrap_or(false)
         });
+        let mut objects: Vec<JobKey> =
+            unsaved.map(|(replica, _)| data_job_key(replica, DataJob::Backup)).collect();
+        objects.dedup();
         let names: Vec<String> =
             objects.iter().take(SHOWN).map(|job| format!("{}/{}", job.group, job.name)).collect();
         let more =
@@ -220,6 +228,22 @@ impl DataHandle<'_> {
             replica,
             SnapshotRequest { node, from, snapshot, into, skips_save: no_save, mode },
         )
+    }
+}
+
+/// A volume has a backup, whichever of the replicas that mount it has made that.
+fn share_backups(volumes: &mut [smr_wire::VolumeView]) {
+    let mut saved: Vec<_> =
+        volumes.iter().filter_map(|it| Some((it, it.backup.as_ref()?))).collect();
+    saved.sort_by_key(|(_, backup)| backup.last);
+    let latest: std::collections::BTreeMap<_, _> = saved
+        .into_iter()
+        .map(|(it, backup)| ((it.node_id, it.source.clone()), (backup.last, backup.checked)))
+        .collect();
+
+    for volume in volumes {
+        let found = latest.get(&(volume.node_id, volume.source.clone()));
+        volume.backup = found.map(|&(last, checked)| BackupState { last, checked });
     }
 }
 
