@@ -36,6 +36,6 @@ pub use memory::{MemoryDir, PathConflict};
 pub use project_files::{continues_project, is_compose, is_compose_file};
 pub use smr_compose::{
     BakeFile, BakeOutput, Budget, BuildPlan, BuildSelection, DEFAULT_FILE_NAMES as COMPOSE_FILES,
-    resolve as resolve_path,
+    escape_template, resolve as resolve_path,
 };
 pub use source_text::{SourceText, origin};

@@ -76,6 +76,11 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     if args.waiting.wait && !args.dry_run {
         wait::run(settings, &client, &input.body, &response, &args.waiting).await?;
     }
+    if !args.dry_run && response.results.iter().any(|it| it.action != ApplyAction::Unchanged) {
+        for release in &response.releases {
+            crate::volume::owners::print_risks(settings, &client, &release.group).await;
+        }
+    }
     Ok(DONE)
 }
 

@@ -1,5 +1,6 @@
 //! `smrctl status`: what is wrong, what has happened, and what runs.
 
+mod recovery;
 mod report;
 
 use jiff::Timestamp;
@@ -105,6 +106,7 @@ async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
         nodes: nodes.items,
         routes: routes.items,
         volumes: volumes.items,
+        copies: volumes.copies,
         events: events.items,
         errors,
     })

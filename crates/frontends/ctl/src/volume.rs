@@ -2,10 +2,13 @@
 
 mod backups;
 pub(crate) mod moves;
+pub(crate) mod owners;
+pub(crate) mod project_moves;
+mod target;
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{Output, VolumeCommand, VolumeForgetArgs, VolumePlaceArgs},
+    args::{Output, VolumeCommand, VolumeForgetArgs, VolumePlaceArgs, VolumeTargetCommand},
     output::{copy_table, volume_table},
     settings::Settings,
 };
@@ -25,8 +28,17 @@ pub(crate) async fn run(settings: &Settings, command: VolumeCommand) -> Outcome 
         }
         VolumeCommand::Snapshots(args) => backups::list(settings, &args).await,
         VolumeCommand::Restore(args) => backups::restore(settings, &args).await,
-        VolumeCommand::Move(args) => moves::start(settings, &args).await,
-        VolumeCommand::Failover(args) => moves::fail_over(settings, &args).await,
+        VolumeCommand::Target(VolumeTargetCommand::Add(args)) => target::add(settings, &args).await,
+        VolumeCommand::Move(args) => match owners::of_argument(settings, &args.replica).await? {
+            Some(owners) => project_moves::start(settings, &args, &owners).await,
+            None => moves::start(settings, &args).await,
+        },
+        VolumeCommand::Failover(args) => {
+            match owners::of_argument(settings, &args.replica).await? {
+                Some(owners) => project_moves::fail_over(settings, &args, &owners).await,
+                None => moves::fail_over(settings, &args).await,
+            }
+        }
         VolumeCommand::Discard(args) => moves::discard(settings, args).await,
         VolumeCommand::Place(args) => place(settings, args).await,
         VolumeCommand::Forget(args) => forget(settings, args).await,

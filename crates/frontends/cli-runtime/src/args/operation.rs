@@ -91,7 +91,7 @@ pub struct VolumeRestoreArgs {
 /// Arguments of `volume move`.
 #[derive(Debug, Args)]
 pub struct VolumeMoveArgs {
-    /// `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
+    /// A project, `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
     #[arg(value_name = "REPLICA", value_parser = super::expand_dot)]
     pub replica: String,
     /// Name or ID of the target
@@ -111,7 +111,7 @@ pub struct VolumeMoveArgs {
 /// Arguments of `volume failover`.
 #[derive(Debug, Args)]
 pub struct VolumeFailoverArgs {
-    /// `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
+    /// A project, `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
     #[arg(value_name = "REPLICA", value_parser = super::expand_dot)]
     pub replica: String,
     /// Do not ask

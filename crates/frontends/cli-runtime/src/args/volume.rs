@@ -1,5 +1,7 @@
 //! Arguments of `volume`.
 
+use std::path::PathBuf;
+
 use clap::{Args, Subcommand};
 
 use super::{OutputArg, ReplicaArg};
@@ -21,13 +23,17 @@ pub enum VolumeCommand {
         after_help = "The current data is saved as a snapshot first.\n\nExamples:\n  smrctl volume restore shop/db --wait                  # the latest backup\n  smrctl volume restore shop/db --node node-2 --wait    # its node is lost"
     )]
     Restore(super::VolumeRestoreArgs),
-    /// Move a replica to another node, with its data
+    /// Manage the places where backups are stored
+    #[command(subcommand)]
+    Target(VolumeTargetCommand),
+    /// Move a project or a replica to another node, with its data
     #[command(
         after_help = "The data is copied while the replica runs, and only the rest during a short stop. Replicas that share\n\
-        a volume move together. The old node keeps its copy.\n\nExample:\n  smrctl volume move shop/db node-2 --wait"
+        a volume move together. The old node keeps its copy.\n\nExamples:\n  smrctl volume move shop node-2 --wait\n  \
+        smrctl volume move shop/db node-2 --wait"
     )]
     Move(super::VolumeMoveArgs),
-    /// Start a replica on its standby if its node is down or its data is gone, and lose its later writes
+    /// Start a project or a replica on its standby if its node is down or its data is gone, and lose its later writes
     Failover(super::VolumeFailoverArgs),
     /// Delete a copy of a volume, such as the old one after a move
     Discard(super::VolumeDiscardArgs),
@@ -47,6 +53,34 @@ pub enum VolumeCommand {
         --volume /var/lib/db      # all replicas, one volume"
     )]
     Forget(VolumeForgetArgs),
+}
+
+/// Commands of `volume target`.
+#[derive(Debug, Subcommand)]
+pub enum VolumeTargetCommand {
+    /// Store a backup target, or update its address and credentials
+    #[command(
+        after_help = "Keep a copy of the password: nothing can be restored without it.\n\nExample:\n  \
+        smrctl volume target add ops/offsite s3:https://s3.example.com/bucket --password-file pw --env-file s3.env"
+    )]
+    Add(VolumeTargetAddArgs),
+}
+
+/// Arguments of `volume target add`.
+#[derive(Debug, Args)]
+pub struct VolumeTargetAddArgs {
+    /// The name by which `x-backup` refers to it
+    #[arg(value_name = "GROUP/NAME")]
+    pub name: String,
+    /// Its address in restic's notation, such as `s3:https://HOST/BUCKET`
+    #[arg(value_name = "URL")]
+    pub url: String,
+    /// File whose first line is the password that encrypts the backups
+    #[arg(long, value_name = "FILE")]
+    pub password_file: PathBuf,
+    /// File with variables for restic as `KEY=VALUE`, such as `AWS_ACCESS_KEY_ID`
+    #[arg(long, value_name = "FILE")]
+    pub env_file: Option<PathBuf>,
 }
 
 /// Arguments of `volume place`.

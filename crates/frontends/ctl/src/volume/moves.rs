@@ -10,7 +10,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Availability, JobRunState, NodeStatus};
+use smr_model::{Availability, JobRunState, NodeStatus, ReplicaKey};
 use smr_wire::{
     Code, CopyAction, CopyRequest, CopyView, DataAction, DataRequest, NodePatch, VolumeList,
     VolumePlace,
@@ -24,9 +24,27 @@ use crate::{
 };
 
 pub(super) async fn start(settings: &Settings, args: &VolumeMoveArgs) -> Outcome {
-    let (client, printer) = (settings.client()?, settings.printer);
+    let client = settings.client()?;
     let (replica, name, exists) = data_owner(&client, &args.replica).await?;
-    let (target, volumes) = (client.node(&args.node).await?.status, client.volumes().await?.items);
+    let target = client.node(&args.node).await?.status;
+
+    move_set(settings, args, (&replica, name.as_str()), &target, args.wait).await?;
+    if args.wait && !args.dry_run && exists {
+        wait_until_ready(settings, &replica, &target.name).await?;
+    }
+    Ok(DONE)
+}
+
+/// Moves the set of a replica, which the user knows by `name`, or estimates its stop.
+pub(super) async fn move_set(
+    settings: &Settings,
+    args: &VolumeMoveArgs,
+    (replica, name): (&ReplicaKey, &str),
+    target: &NodeStatus,
+    wait: bool,
+) -> Result<(), Error> {
+    let (client, printer) = (settings.client()?, settings.printer);
+    let volumes = client.volumes().await?.items;
     let own = volumes
         .iter()
         .find(|it| it.group == replica.group && it.replica == replica.generated_name());
@@ -35,31 +53,28 @@ pub(super) async fn start(settings: &Settings, args: &VolumeMoveArgs) -> Outcome
             action: if args.dry_run { DataAction::Estimate } else { DataAction::Move },
             node: args.node.clone(),
             max_stop: u32::try_from(args.max_stop.0.as_secs().max(1)).unwrap_or(u32::MAX),
-            ..request(&replica, None)
+            ..request(replica, None)
         })
         .await?;
     if let Some(own) = own
         && let Ok(source) = client.node(&own.node).await
         && source.status.arch != target.arch
     {
-        let (from, to) = (source.status.arch, target.arch);
+        let (from, to) = (&source.status.arch, &target.arch);
         printer.note(format_args!("warning: the data goes from {from} to {to}, and the files of some databases are not portable"));
     }
     if started.run.number == 0 {
-        return printer.line(format_args!("{name}: it has nothing to copy")).map(|()| DONE);
+        return printer.line(format_args!("{name}: it has nothing to copy"));
     } else if !args.dry_run {
         printer.line(format_args!("{}", started.id))?;
     }
-    if args.wait || args.dry_run {
+    if wait || args.dry_run {
         operation::wait(settings, &client, &started.key, started.run.number, true).await?;
     }
-    if args.wait && !args.dry_run && exists {
-        wait_until_ready(settings, &replica, &target.name).await?;
-    }
-    Ok(DONE)
+    Ok(())
 }
 
-fn moment(copy: &CopyView) -> String {
+pub(super) fn moment(copy: &CopyView) -> String {
     copy.as_of.map_or_else(
         || "no complete moment".to_owned(),
         |it| format!("{it:.0} ({} ago)", age(it, Timestamp::now())),
@@ -80,20 +95,33 @@ pub(super) async fn fail_over(settings: &Settings, args: &VolumeFailoverArgs) ->
             &format!("Start {name} on {}, and lose all writes after {}?", copy.node, moment(&copy)),
         )?;
     }
-    let copy = client.change_copy(&CopyRequest { dry_run: false, ..request }).await?;
+    let node = switch(settings, &client, &replica, &name).await?.node;
+    if args.wait && exists {
+        wait_until_ready(settings, &replica, &node).await?;
+    }
+    Ok(DONE)
+}
+
+/// Makes the standby of a replica's set its data, and returns that standby.
+pub(super) async fn switch(
+    settings: &Settings,
+    client: &Client,
+    replica: &ReplicaKey,
+    name: &str,
+) -> Result<CopyView, Error> {
+    let printer = settings.printer;
+    let request = CopyRequest { action: CopyAction::Failover(replica.clone()), dry_run: false };
+    let copy = client.change_copy(&request).await?;
     if copy.taking_over {
         printer.note(format_args!("verifying the standby on {}", copy.node));
-        await_switch(&client, &copy).await?;
+        await_switch(client, &copy).await?;
     }
     printer.line(format_args!(
         "{name} fails over to {}, with its data of {}",
         copy.node,
         moment(&copy)
     ))?;
-    if args.wait && exists {
-        wait_until_ready(settings, &replica, &copy.node).await?;
-    }
-    Ok(DONE)
+    Ok(copy)
 }
 
 /// Waits until a standby has become the data. The leader ends the failover if its node goes down.

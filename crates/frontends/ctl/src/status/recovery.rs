@@ -1,0 +1,73 @@
+//! Chooses the command that brings back a project whose data is on a lost node. Pure.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use smr_wire::{CopyView, VolumeView};
+
+/// Returns what is left of the volumes, and the command. `copies` are those on nodes that could run them.
+pub(super) fn way_back(
+    project: &str,
+    volumes: &[&VolumeView],
+    copies: &[&CopyView],
+) -> Option<(String, String)> {
+    let standby_of = |volume: &VolumeView| {
+        let usable = copies.iter().filter(|it| it.state == "standby" && it.problem.is_empty());
+        let own =
+            usable.filter(|it| it.group == volume.group && it.sources.contains(&volume.source));
+        own.filter_map(|it| it.as_of).max()
+    };
+    let standbys: Vec<Timestamp> = volumes.iter().copied().filter_map(standby_of).collect();
+    let backups: Vec<Timestamp> =
+        volumes.iter().filter_map(|it| it.backup.as_ref()?.last).collect();
+
+    // A standby loses less, but a backup that has more of the volumes brings more services back.
+    let (what, verb, times) = if standbys.len() >= backups.len() {
+        ("standby", "failover", standbys)
+    } else {
+        ("backup", "restore", backups)
+    };
+    let oldest = times.iter().min()?;
+
+    let nodes = volumes
+        .iter()
+        .map(|it| if it.node.is_empty() { "a removed node" } else { it.node.as_str() });
+    let nodes: Vec<&str> = nodes.collect::<BTreeSet<_>>().into_iter().collect();
+    let part = if times.len() < volumes.len() { "a part of it" } else { "it" };
+    let reason = format!(
+        "it is on {}; if that does not return, a {what} has {part} as of {oldest:.0}",
+        nodes.join(" and ")
+    );
+    Some((reason, format!("smrctl volume {verb} {project}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use smr_wire::BackupState;
+
+    use super::*;
+    use crate::volume::owners::tests::volume;
+
+    #[test]
+    fn a_failover_comes_before_a_restore_unless_it_leaves_more_behind() {
+        let time = Timestamp::UNIX_EPOCH;
+        let command = |has_backup: bool, sources: &[&str], state: &str| {
+            let [db, web] =
+                [("db", "data"), ("web", "files")].map(|(service, source)| VolumeView {
+                    backup: has_backup.then_some(BackupState { last: Some(time), checked: None }),
+                    ..volume(service, source, 1)
+                });
+            let copy = json!({"group": "shop", "replica": "shop-db-1", "sources": sources, "nodeId": 2,
+                "node": "n2", "state": state, "asOf": time});
+            let copy: CopyView = serde_json::from_value(copy).unwrap();
+            way_back("shop", &[&db, &web], &[&copy]).map(|it| it.1).unwrap_or_default()
+        };
+
+        assert_eq!(command(true, &["data", "files"], "standby"), "smrctl volume failover shop");
+        assert_eq!(command(false, &["data"], "standby"), "smrctl volume failover shop");
+        assert_eq!(command(true, &["data"], "standby"), "smrctl volume restore shop");
+        assert_eq!(command(true, &["data", "files"], "old"), "smrctl volume restore shop");
+        assert_eq!(command(false, &["data", "files"], "old"), "");
+    }
+}

@@ -1,0 +1,175 @@
+//! `volume move` and `volume failover` for a whole project: each set of its data in turn.
+
+use smr_cli_runtime::{
+    args::{VolumeFailoverArgs, VolumeMoveArgs},
+    error::Error,
+    settings::Settings,
+};
+use smr_client::Client;
+use smr_model::{Health, ReasonCode};
+use smr_wire::{
+    Code, CopyAction, CopyRequest, CopyView, DataAction, DataRequest, NodeView, VolumeView,
+};
+
+use super::{
+    backups::{confirm, request, wait_until_ready},
+    moves::{moment, move_set, switch},
+    owners::Owner,
+};
+use crate::{DONE, Outcome, job::refusal};
+
+/// Moves what is not on the node yet, so a repeated command continues.
+pub(super) async fn start(settings: &Settings, args: &VolumeMoveArgs, owners: &[Owner]) -> Outcome {
+    let (client, printer, project) = (settings.client()?, settings.printer, &args.replica);
+    let target = client.node(&args.node).await?.status;
+    if owners.is_empty() {
+        let hint = "`smrctl volume ls` lists the replicas with data; the others move with a drain";
+        return Err(refusal(Code::Conflict, format!("no data pins `{project}`"), hint.to_owned()));
+    }
+
+    let elsewhere = owners.iter().filter(|it| it.volumes.iter().any(|it| it.node_id != target.id));
+    let (members, leaving): (Vec<&Owner>, Vec<&Owner>) =
+        elsewhere.partition(|it| it.is_member(owners));
+    for member in &members {
+        let name = member.name();
+        printer.note(format_args!(
+            "note: {name} looks like a member of a cluster, so it is left out; `smrctl volume move {name} NODE` moves it"
+        ));
+    }
+    if leaving.is_empty() {
+        printer.line(format_args!("{project} has nothing to move to {}", target.name))?;
+        return Ok(DONE);
+    }
+
+    // Check all before anything stops. The answer names the set, which several replicas may share.
+    let mut jobs = Vec::new();
+    let mut sets: Vec<&Owner> = Vec::new();
+    for owner in &leaving {
+        let check = DataRequest {
+            action: DataAction::Move,
+            node: args.node.clone(),
+            dry_run: true,
+            ..request(&owner.key, None)
+        };
+        let job = client.start_operation(&check).await?.key;
+        if !jobs.contains(&job) {
+            jobs.push(job);
+            sets.push(*owner);
+        }
+    }
+
+    for (position, owner) in sets.iter().enumerate() {
+        if !args.dry_run && has_arrived(&client, owner, target.id).await? {
+            continue;
+        }
+        let wait = args.wait || position + 1 < sets.len();
+        move_set(settings, args, (&owner.key, owner.name().as_str()), &target, wait).await?;
+    }
+
+    for owner in leaving.iter().filter(|it| it.serves && args.wait && !args.dry_run) {
+        wait_until_ready(settings, &owner.key, &target.name).await?;
+    }
+    Ok(DONE)
+}
+
+/// Returns whether an earlier set has taken this replica's data along.
+async fn has_arrived(client: &Client, owner: &Owner, node: u64) -> Result<bool, Error> {
+    let (volumes, name) = (client.volumes().await?.items, owner.key.generated_name());
+    let mut own =
+        volumes.iter().filter(|it| it.pins && it.group == owner.key.group && it.replica == name);
+    Ok(own.all(|it| it.node_id == node))
+}
+
+/// Returns whether a volume's node is down or removed.
+pub(crate) fn is_unreachable(volume: &VolumeView, nodes: &[NodeView]) -> bool {
+    let node = nodes.iter().find(|it| it.status.id == volume.node_id);
+    node.is_none_or(|it| it.health.as_ref().is_some_and(|it| it.state == Health::Down))
+}
+
+/// Switches each set whose node is down, or whose data is gone. It fails if one of them has to stay.
+pub(super) async fn fail_over(
+    settings: &Settings,
+    args: &VolumeFailoverArgs,
+    owners: &[Owner],
+) -> Outcome {
+    let (client, printer, project) = (settings.client()?, settings.printer, &args.replica);
+    let nodes = client.nodes().await?.items;
+    let is_gone = |volume: &VolumeView| {
+        let code = volume.problem.as_ref().map(|it| &it.code);
+        is_unreachable(volume, &nodes)
+            || matches!(code, Some(ReasonCode::VolumeMissing | ReasonCode::DataDoubted))
+    };
+
+    let mut sets: Vec<(&Owner, CopyView)> = Vec::new();
+    let mut failures: Vec<Error> = Vec::new();
+    for owner in owners.iter().filter(|it| it.volumes.iter().any(is_gone)) {
+        let check = CopyRequest { action: CopyAction::Failover(owner.key.clone()), dry_run: true };
+        match client.change_copy(&check).await {
+            Ok(copy) if sets.iter().any(|(_, known)| is_same_copy(known, &copy)) => {}
+            Ok(copy) => sets.push((owner, copy)),
+            Err(error) if error.code().is_none() => return Err(error.into()),
+            Err(error) => {
+                printer.note(format_args!("warning: {} does not fail over: {error}", owner.name()));
+                failures.extend(owner.serves.then(|| Error::from(error)));
+            }
+        }
+    }
+    if sets.is_empty() {
+        return Err(failures.pop().unwrap_or_else(|| {
+            let message = format!("`{project}` has no data that is down and has a standby");
+            refusal(Code::Conflict, message, "`smrctl volume move` loses nothing".to_owned())
+        }));
+    }
+
+    let is_copied =
+        |volume: &VolumeView| sets.iter().any(|it| it.1.sources.contains(&volume.source));
+    let mut volumes = owners.iter().flat_map(|it| &it.volumes);
+    if sets.iter().any(|it| it.1.as_of != sets[0].1.as_of) || !volumes.all(is_copied) {
+        printer.note(format_args!(
+            "warning: the data of {project} will be of different moments, so one service may refer to what another lacks"
+        ));
+    }
+    printer.note(format_args!(
+        "warning: if its node is only cut off, {project} may still run and accept writes there; those stay in the old copy"
+    ));
+    if !args.yes {
+        let describe = |(_, copy): &(&Owner, CopyView)| {
+            let sources = copy.sources.join("`, `");
+            format!("`{sources}` on {}, and lose all writes after {}", copy.node, moment(copy))
+        };
+        let parts: Vec<String> = sets.iter().map(describe).collect();
+        confirm(settings, &format!("Start {project} with {}?", parts.join("; with ")))?;
+    }
+
+    // One standby that fails its check must not keep the other services down.
+    let mut switched = Vec::new();
+    for (owner, copy) in &sets {
+        let name = format!("{project} (`{}`)", copy.sources.join("`, `"));
+        match switch(settings, &client, &owner.key, &name).await {
+            Ok(copy) => switched.push(copy),
+            Err(error) => {
+                printer.note(format_args!("warning: {name} does not fail over: {error}"));
+                failures.push(error);
+            }
+        }
+    }
+    if let Some(error) = failures.pop() {
+        return Err(error);
+    }
+
+    for owner in owners.iter().filter(|it| it.serves && args.wait) {
+        // Members may have volumes of one name, on different nodes.
+        let has_own =
+            |copy: &&CopyView| owner.volumes.iter().any(|it| copy.sources.contains(&it.source));
+        for copy in switched.iter().filter(has_own) {
+            if has_arrived(&client, owner, copy.node_id).await? {
+                wait_until_ready(settings, &owner.key, &copy.node).await?;
+            }
+        }
+    }
+    Ok(DONE)
+}
+
+fn is_same_copy(a: &CopyView, b: &CopyView) -> bool {
+    a.node_id == b.node_id && a.replica == b.replica && a.group == b.group
+}
