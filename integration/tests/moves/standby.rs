@@ -109,6 +109,41 @@ fn a_partitioned_node_stops_before_its_standby_takes_over() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_project_has_one_standby_and_one_command_brings_it_back() -> Result<()> {
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    let mut cluster = Cluster::form(&rig, "")?;
+    cluster.wait_voters(3)?;
+    let project = "name: shop\nx-standby: {node: n3, every: 1h}\nvolumes: {db: , web: }\n\
+        x-idle: &idle {image: 'busybox:latest', command: sleep 3600, stop_signal: SIGKILL, \
+        deploy: {placement: {constraints: [node.hostname != n1]}}}\n\
+        services: {db: {<<: *idle, volumes: ['db:/data']}, web: {<<: *idle, volumes: ['web:/data']}}\n";
+    cluster[1].ok(&["node", "cordon", "n3"])?;
+    cluster[1].ok(&["apply", &cluster[1].file("compose.yaml", project)?, "--wait"])?;
+    for name in ["db", "web"] {
+        sh(&cluster[1], &format!("shop/shop-{name}-1"), &format!("echo {name} > /data/file"))?;
+    }
+    cluster[1].ok(&["node", "uncordon", "n3"])?;
+    wait_copies(&cluster[1], &["n3 standby"])?;
+    // Whichever service has started first updates the standby of both.
+    for job in ["shop/db/volume.standby", "shop/web/volume.standby"] {
+        cluster[1].ok(&["job", "run", job, "--wait"])?;
+    }
+
+    cluster.node(2).kill()?;
+    rig[2].power_off()?;
+    wait("the advice", LIMIT, || {
+        let status = cluster[1].smrctl(&["status"]).map_err(|it| it.to_string())?.stdout;
+        if status.contains("next: smrctl volume failover shop\n") { Ok(()) } else { Err(status) }
+    })?;
+    cluster[1].ok(&["volume", "failover", "shop", "--yes", "--wait"])?;
+    for name in ["db", "web"] {
+        let replica = format!("shop/shop-{name}-1");
+        assert_eq!(sh(&cluster[1], &replica, "cat /data/file")?, format!("{name}\n"));
+    }
+    Ok(())
+}
+
 mod from_6f08f85 {
     use smr_integration::released_binary;
 
