@@ -414,7 +414,7 @@ impl Comparison<'_> {
     }
 
     fn standby(&mut self, old: &Standby, new: &Standby) {
-        let Standby { failover_after, node: _, every: _, max_loss: _ } = old;
+        let Standby { failover_after, node: _, every: _, max_loss: _, together: _ } = old;
         if failover_after.is_some() && new.failover_after.is_none() {
             self.add(ChangeSubject::Standby, "", "the automatic failover to its standby");
         }
