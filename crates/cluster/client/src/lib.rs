@@ -27,6 +27,7 @@ mod shared_connection;
 mod stream;
 mod take_overs;
 mod upload;
+mod variables;
 
 pub use call::Payload;
 pub use connection::{Client, Options};

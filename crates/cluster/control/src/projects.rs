@@ -8,6 +8,7 @@ pub(crate) mod list;
 pub(crate) mod names;
 pub(crate) mod orphans;
 pub(crate) mod take_overs;
+pub(crate) mod variables;
 
 use crate::Control;
 

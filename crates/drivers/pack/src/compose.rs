@@ -126,7 +126,14 @@ fn project(
     directory: &str,
     files: &dyn Files,
 ) -> Result<LoadedSources, Error> {
-    let (project, mut report) = load(paths, &options(set, compose, directory)?, files);
+    let options = options(set, compose, directory)?;
+    if compose.stops_at_name
+        && let Some(name) = smr_compose::project_name(paths, &options, files)
+    {
+        return Ok(LoadedSources { unread_project: Some(name), ..LoadedSources::default() });
+    }
+
+    let (project, mut report) = load(paths, &options, files);
     let target = ConvertOptions {
         local: compose.local && !compose.is_untrusted,
         comments: compose.comments,
@@ -158,12 +165,17 @@ fn project(
             .map(Box::new);
         (it.kind, it.name, SourceText { build, directories: it.directories, ..source })
     });
-    Ok(LoadedSources {
+    let mut loaded = LoadedSources {
         objects: sources.clone().map(|(kind, name, _)| (kind.to_owned(), name)).collect(),
         sources: sources.map(|(_, _, source)| source).collect(),
         warnings: report.issues.iter().map(ToString::to_string).collect(),
         notes: report.notes.iter().map(ToString::to_string).collect(),
         inactive: project.inactive,
         is_name_derived: project.is_name_derived,
-    })
+        unread_project: None,
+    };
+    if let Some(first) = loaded.sources.first_mut() {
+        first.variables = Some(Box::new(project.variable_use));
+    }
+    Ok(loaded)
 }

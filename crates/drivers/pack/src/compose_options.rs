@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use smr_compose::{Budget, MemoryFiles, Options, load_env};
+use smr_compose::{Budget, MemoryFiles, Options, StoredVariables, load_assignments, load_env};
 
-use crate::{Error, render::parse_assignment};
+use crate::{Error, SourceText, render::parse_assignment};
 
 /// Options for reading a Compose project.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +20,11 @@ pub struct ComposeOptions {
     pub environment: BTreeMap<String, String>,
     /// The files that have taken the place of `.env`; see [`Self::read_env_files`].
     pub env_files: Vec<PathBuf>,
+    /// The variables that the cluster stores for the project.
+    pub stored: StoredVariables,
+    /// Whether to read only the name of a project, so that the caller can read it again with `stored`.
+    /// Other sources are read completely.
+    pub stops_at_name: bool,
     /// The services whose images the caller will build.
     pub builds: smr_compose::BuildSelection,
     /// Whether the project is read to remove it, so that its images do not matter.
@@ -61,6 +66,22 @@ impl ComposeOptions {
     }
 }
 
+/// Reads the variables of a text like `.env`, in their order. Their values may refer to `environment`.
+///
+/// # Errors
+/// An invalid line, or a reference to an unset variable.
+pub fn read_variables(
+    source: SourceText,
+    environment: BTreeMap<String, String>,
+) -> Result<Vec<(String, String)>, Error> {
+    let path = PathBuf::from(source.file);
+    let file = MemoryFiles([(path.clone(), source.text.into_bytes())].into());
+    let options = Options { variables: vec![environment], ..Options::default() };
+    load_assignments(&path, &options, &file).map_err(|issues| Error::Compose {
+        issues: issues.iter().map(ToString::to_string).collect(),
+    })
+}
+
 /// Builds the Compose loader's options for a project in a directory of this name.
 pub(crate) fn options(
     set: &[String],
@@ -79,5 +100,7 @@ pub(crate) fn options(
         variables: vec![overrides, compose.environment.clone()],
         budget: compose.budget,
         env_files: compose.env_files.clone(),
+        stored: compose.stored.clone(),
+        is_removal: compose.is_removal,
     })
 }

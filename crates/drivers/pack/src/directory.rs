@@ -89,6 +89,8 @@ fn read(
             let ProjectFiles { paths: project, variables: mut environment, warnings } =
                 ProjectFiles::find(fs, dir, set, compose, decrypt)?;
             if !project.is_empty() {
+                // These come from a `.env`, which ranks below the cluster.
+                environment.retain(|name, _| !compose.stored.has(name));
                 environment.extend(compose.environment.clone());
                 let compose = ComposeOptions { environment, ..compose.clone() };
                 let mut found = read_project_in(fs, &project, set, &compose, decrypt)?;

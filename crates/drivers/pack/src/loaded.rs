@@ -20,4 +20,6 @@ pub struct LoadedSources {
     pub inactive: Vec<String>,
     /// Whether the Compose project is named after its directory.
     pub is_name_derived: bool,
+    /// The name of a Compose project whose reading has [stopped](crate::ComposeOptions::stops_at_name).
+    pub unread_project: Option<String>,
 }

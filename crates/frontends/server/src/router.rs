@@ -226,12 +226,14 @@ async fn guard(State(rules): State<Arc<Rules>>, request: Request, next: Next) ->
 fn audit(Rules { route, history, .. }: &Rules, request: &Request) -> Option<Audited> {
     const PREVIEWS: [&Route; 2] =
         [&endpoints::PLAN_PLACEMENT.route, &endpoints::PLAN_IMAGE_PUSH.route];
+    const REVEALS: [&Route; 2] =
+        [&endpoints::CREATE_BACKUP.route, &endpoints::GET_VARIABLE_VALUES.route];
     let caller = request.extensions().get::<Caller>().filter(|it| !it.role().is_node())?;
     let parameters = parameters(request.uri().query().unwrap_or_default());
     let is_set = |wanted| parameters.iter().any(|(name, value)| name == wanted && value != "false");
     let enters = matches!(route.access, Access::Operator | Access::OperatorOrNode);
     let method = match declared_method(request).as_str() {
-        _ if is_set("reveal") || **route == endpoints::CREATE_BACKUP.route => "REVEAL",
+        _ if is_set("reveal") || REVEALS.contains(route) => "REVEAL",
         _ if is_set("dry_run") || PREVIEWS.contains(route) || route.access == Access::Viewer => {
             return None;
         }

@@ -21,6 +21,7 @@ mod relayed;
 mod replicas;
 mod streams;
 mod take_overs;
+mod variables;
 mod volumes;
 
 use smr_wire::endpoints;
@@ -111,6 +112,9 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::GET_VERDICTS, objects::verdicts),
         bind(&endpoints::GET_PROJECT, objects::project),
         bind(&endpoints::DELETE_PROJECT, objects::delete_project),
+        bind(&endpoints::LIST_VARIABLES, variables::list),
+        bind(&endpoints::GET_VARIABLE_VALUES, variables::values),
+        bind(&endpoints::PATCH_VARIABLES, variables::patch),
         bind(&endpoints::ROLL_BACK, placement::roll_back),
         bind(&endpoints::PURGE_VERSIONS, placement::purge),
         bind(&endpoints::EXPLAIN_PLACEMENT, placement::explain),

@@ -1,6 +1,6 @@
 //! Parser for `.env` and `env_file` files: `KEY=VALUE` lines with their own quoting rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     budget::BudgetMeter,
@@ -22,8 +22,9 @@ pub(crate) type Assignments = Vec<(String, String)>;
 /// A reference to an unset variable.
 pub(crate) struct UnsetVariable {
     pub(crate) line: usize,
-    /// The variable name, only if it is in braces: text after a bare `$` may be part of a password.
-    pub(crate) name: Option<String>,
+    pub(crate) name: String,
+    /// Whether the name is in braces. Text after a bare `$` may be part of a password.
+    pub(crate) is_braced: bool,
 }
 
 /// Parses a file. A key without `=` takes its value from `outer_lookup`. Variables in values are looked
@@ -173,9 +174,12 @@ impl Parser<'_> {
         };
         let mut lookup = Lookup::new(&get, self.meter);
         let filled = expand(text, &mut lookup);
-        if let Some(name) = lookup.missing.into_iter().next() {
-            let name = text.contains(&format!("${{{name}}}")).then_some(name);
-            self.unset.push(UnsetVariable { line: self.line, name });
+        let names: BTreeSet<String> = lookup.missing.into_iter().collect();
+        let braced: BTreeSet<&str> =
+            text.split("${").skip(1).filter_map(|it| Some(it.split_once('}')?.0)).collect();
+        for name in names {
+            let is_braced = braced.contains(name.as_str());
+            self.unset.push(UnsetVariable { line: self.line, name, is_braced });
         }
         filled.map_err(|fault| match fault {
             InterpolationError::Limit(excess) => self.error(excess.message, excess.hint),

@@ -37,6 +37,7 @@ mod route;
 mod scalar;
 mod service;
 mod step;
+mod usage;
 mod variables;
 
 pub use budget::{Budget, MAX_DEPTH, MAX_SERVICES};
@@ -47,7 +48,9 @@ pub use convert::{ConvertOptions, Definition, convert, escape_template, service_
 pub use deployed::{DeployedProject, ReusedDirectories, may_need_one_host};
 pub use document::Line;
 pub use files::{Entry, Files, MemoryFiles, PrivatePermissions, resolve};
-pub use load::{DEFAULT_FILE_NAMES, Options, load, load_env, project_files};
+pub use load::{
+    DEFAULT_FILE_NAMES, Options, load, load_assignments, load_env, project_files, project_name,
+};
 pub use location::{Located, SourceFile, SourceLocation};
 pub use model::{External, FileObject, Ipam, Network, Pool, Pools, Project, Volume};
 pub use mount::{Bind, ImageOptions, Mount, MountSource, TmpfsOptions, VolumeOptions};
@@ -61,3 +64,4 @@ pub use service::{
     LabelFile, Logging, Service, Test, Ulimit,
 };
 pub use step::Step;
+pub use usage::StoredVariables;

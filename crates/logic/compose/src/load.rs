@@ -1,6 +1,7 @@
 //! Loading of files into one model: interpolation, multiple and override files, and `include`.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     mem,
     path::{Path, PathBuf},
@@ -23,6 +24,7 @@ use crate::{
     normalize,
     reader::{Read, Reader},
     report::Report,
+    usage::{Place, StoredVariables, Usage},
     variables::{InterpolationError, Lookup, Variables, interpolate_tree},
 };
 
@@ -38,8 +40,12 @@ pub struct Options {
     pub directory_name: String,
     /// The active profiles.
     pub profiles: Vec<String>,
-    /// Layers of variables, highest precedence first. `.env` ranks below all of them.
+    /// Layers of variables, highest precedence first. `stored` and then `.env` rank below all of them.
     pub variables: Vec<BTreeMap<String, String>>,
+    /// The variables that the cluster has for the project that [`project_name`] names.
+    pub stored: StoredVariables,
+    /// Whether the project is read to remove it, so that unset variables take nothing away.
+    pub is_removal: bool,
     /// The files that have taken the place of `.env`. Their contents are among `variables`.
     pub env_files: Vec<PathBuf>,
     /// Size limits. They do not measure time, so the same files give the same result everywhere.
@@ -69,16 +75,17 @@ pub fn project_files(names: &[String]) -> Vec<String> {
 pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project, Report) {
     let (mut loader, mut variables) = Loader::new(options, files);
     let directory = parent_dir(paths.first().map_or(Path::new(""), PathBuf::as_path));
-    if options.env_files.is_empty() {
-        let env = loader.env_files(&[directory.join(".env")], &variables, None);
-        variables = variables.with(env);
-    }
-
-    let tree = |path: &PathBuf| loader.parse_yaml(path, &directory, None);
-    let trees: Vec<_> = paths.iter().filter_map(tree).collect();
+    let trees = loader.open(paths, options, &mut variables);
     let name = loader.explicit_name(&trees, options, &variables);
     let is_name_derived = name.is_none();
     let name = name.unwrap_or_else(|| loader.derived_name(&trees, options));
+    if !options.stored.values.is_empty() && options.stored.project != name {
+        let message =
+            format!("the stored variables of `{}` rename the project", options.stored.project);
+        let hint = "write its name without variables, or use `--project-name`";
+        let (source, at) = (SourceName::new("name"), Position::default());
+        loader.report.extend(vec![tree::issue(Severity::Error, &source, at, "", &message, hint)]);
+    }
     variables = variables.with([("COMPOSE_PROJECT_NAME".to_owned(), name.clone())].into());
     let mut model = Model::default();
     for (path, (source, documents)) in paths.iter().zip(trees) {
@@ -113,7 +120,40 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
     let written_name = model.name.as_ref().map(|it| it.value.clone());
     let usual_name = written_name.unwrap_or_else(|| normalized_name(&options.directory_name));
     let project = normalize::project(name, model, &profiles, &variables, &mut loader);
-    (Project { is_name_derived, usual_name, directory, ..project }, loader.report)
+    let mut ignored = Report::default();
+    let report = if options.is_removal { &mut ignored } else { &mut loader.report };
+    let variable_use = loader.usage.check(&project, &options.stored, report);
+    (Project { is_name_derived, usual_name, directory, variable_use, ..project }, loader.report)
+}
+
+/// Returns the name that [`load`] gives a project, unless it is invalid. It reads no services, because
+/// they may need the variables that are stored under that name.
+pub fn project_name(paths: &[PathBuf], options: &Options, files: &dyn Files) -> Option<String> {
+    let (mut loader, mut variables) = Loader::new(options, files);
+    let trees = loader.open(paths, options, &mut variables);
+    let name = loader.explicit_name(&trees, options, &variables);
+    let name = name.unwrap_or_else(|| normalized_name(&options.directory_name));
+    is_name(&name).then_some(name)
+}
+
+/// Loads the variables of a file like `.env` in their order, to store them.
+///
+/// # Errors
+/// As [`load_env`], and for a value that refers to an unset variable, which would be lost for good.
+pub fn load_assignments(
+    path: &Path,
+    options: &Options,
+    files: &dyn Files,
+) -> Result<Vec<(String, String)>, Vec<Issue>> {
+    let (mut loader, variables) = Loader::new(options, files);
+    let lines = loader.env_file(path, false, &variables, &BTreeMap::new(), None);
+    // A later line replaces the value of an earlier one, and keeps its place.
+    let lines = indexmap::IndexMap::<String, String>::from_iter(lines).into_iter().collect();
+    if loader.report.issues.is_empty() { Ok(lines) } else { Err(loader.report.issues) }
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=MAX_NAME_LEN).contains(&name.len()) && normalized_name(name) == name
 }
 
 /// Loads the variables of a `.env` file. A missing file yields no variables.
@@ -155,6 +195,10 @@ pub(crate) struct Loader<'a> {
     home: Option<String>,
     /// Unset variables that were already reported.
     missing: BTreeSet<String>,
+    usage: Usage,
+    stored: Arc<StoredVariables>,
+    /// The path of the project's `.env`.
+    dotenv: PathBuf,
     /// A cache of file contents, since many services may reference one file.
     texts: BTreeMap<PathBuf, Text>,
 }
@@ -170,8 +214,67 @@ impl<'a> Loader<'a> {
             variables = variables.with(layer.clone());
         }
         let home = variables.get("HOME").map(str::to_owned);
-        let report = Report::new(options.budget);
-        (Self { files, report, home, missing: BTreeSet::new(), texts: BTreeMap::new() }, variables)
+        let loader = Self {
+            files,
+            report: Report::new(options.budget),
+            home,
+            missing: BTreeSet::new(),
+            usage: Usage::default(),
+            stored: Arc::new(options.stored.clone()),
+            dotenv: PathBuf::new(),
+            texts: BTreeMap::new(),
+        };
+        (loader, variables.with(options.stored.layer()))
+    }
+
+    /// Adds `.env` to the variables, and parses the files that the caller has named.
+    fn open(
+        &mut self,
+        paths: &[PathBuf],
+        options: &Options,
+        variables: &mut Variables,
+    ) -> Vec<(Arc<SourceFile>, Vec<Node>)> {
+        let first = paths.first().map_or(Path::new(""), PathBuf::as_path);
+        let directory = parent_dir(first);
+        let dotenv = directory.join(".env");
+        self.dotenv.clone_from(&dotenv);
+
+        let own =
+            options.stored.differing(|name| options.variables.iter().find_map(|it| it.get(name)));
+        self.note_overridden(
+            first,
+            "`--set`, the shell or `--env-file` overrides the stored",
+            &own,
+        );
+        if options.env_files.is_empty() {
+            let env = self.env_files(std::slice::from_ref(&dotenv), variables, None);
+            let ignored = options.stored.differing(|name| env.get(name));
+            self.note_overridden(&dotenv, "the stored variables override", &ignored);
+            *variables = variables.with(env);
+        }
+
+        paths.iter().filter_map(|path| self.parse_yaml(path, &directory, None)).collect()
+    }
+
+    fn note_overridden(&mut self, file: &Path, what: &str, names: &str) {
+        if !names.is_empty() {
+            let (source, at) = (SourceName::new(self.files.name(file)), Position::default());
+            let message = format!("{what} {names}");
+            self.report.notes.push(tree::issue(Severity::Warning, &source, at, "", &message, ""));
+        }
+    }
+
+    /// Returns the stored variables, if there are any and `path` is the project's `.env`.
+    pub(crate) fn stored_over(
+        &mut self,
+        path: &Path,
+        at: &SourceLocation,
+    ) -> Option<Arc<StoredVariables>> {
+        if path != self.dotenv || self.stored.values.is_empty() {
+            return None;
+        }
+        let size = self.stored.values.iter().map(|(name, value)| name.len() + value.len()).sum();
+        self.report.charge(at, size).then(|| Arc::clone(&self.stored))
     }
 
     /// Reads a file as text, through the cache.
@@ -236,8 +339,6 @@ impl<'a> Loader<'a> {
         variables: &Variables,
     ) -> Option<String> {
         let explicit = options.project_name.as_deref().or(variables.get("COMPOSE_PROJECT_NAME"));
-        let is_name =
-            |name: &str| (1..=MAX_NAME_LEN).contains(&name.len()) && normalized_name(name) == name;
         let hint =
             "allowed: lower-case letters, digits, `-` and `_`, beginning with a letter or digit";
         let message = |name: &str| format!("invalid project name `{name}`");
@@ -262,7 +363,8 @@ impl<'a> Loader<'a> {
             let get = |name: &str| variables.get(name).map(str::to_owned);
             // Errors are reported later, when the whole file is interpolated.
             let mut meter = BudgetMeter::default();
-            interpolate_tree(&mut node, &mut Lookup::new(&get, &mut meter), &mut |_, _| {});
+            let mut lookup = Lookup::new(&get, &mut meter);
+            interpolate_tree(&mut node, &mut Vec::new(), &mut lookup, &mut |_, _, _| {});
             if let Content::Scalar { text, .. } = &node.content
                 && !text.is_empty()
             {
@@ -334,13 +436,18 @@ impl<'a> Loader<'a> {
         source: &Arc<SourceFile>,
         variables: &Variables,
     ) {
-        let get = |name: &str| variables.get(name).map(str::to_owned);
+        self.usage.scan(document, source);
+        let given = RefCell::new(mem::take(&mut self.usage.given));
+        let get = |name: &str| noting(&given, name, variables.get(name));
         let mut meter = mem::take(&mut self.report.meter);
         let mut lookup = Lookup::new(&get, &mut meter);
-        let (report, missing) = (&mut self.report, &mut self.missing);
-        interpolate_tree(document, &mut lookup, &mut |node, found| {
+        let (report, missing, usage) = (&mut self.report, &mut self.missing, &mut self.usage);
+        interpolate_tree(document, &mut Vec::new(), &mut lookup, &mut |node, path, found| {
             let Position { line, column } = node.position;
             let location = SourceLocation { source: Arc::clone(source), line, column };
+            if let Ok(name) = found {
+                usage.add_unset(name, path, node, &location);
+            }
             match found {
                 Err(InterpolationError::Limit(excess)) => {
                     report.report_limit(&location, "", excess)
@@ -361,6 +468,7 @@ impl<'a> Loader<'a> {
             }
         });
         self.report.meter = meter;
+        self.usage.given = given.take();
     }
 
     /// Builds the model of a file, resolving `include` and `extends`. `chain` lists the files being
@@ -537,19 +645,28 @@ impl<'a> Loader<'a> {
             }
         };
 
+        let given = RefCell::new(mem::take(&mut self.usage.given));
         let outside = |name: &str| {
-            variables.get(name).map(str::to_owned).or_else(|| previous.get(name).cloned())
+            noting(&given, name, variables.get(name)).or_else(|| previous.get(name).cloned())
         };
-        match dotenv::parse(&text, raw, &outside, &mut self.report.meter) {
+        let parsed = dotenv::parse(&text, raw, &outside, &mut self.report.meter);
+        self.usage.given = given.take();
+        match parsed {
             Ok((pairs, unset)) => {
                 let source = Arc::new(SourceFile::new(name, parent_dir(path), text));
-                for dotenv::UnsetVariable { line, name } in unset {
+                for dotenv::UnsetVariable { line, name, is_braced } in unset {
                     let location = SourceLocation { source: Arc::clone(&source), line, column: 1 };
                     if !self.report.charge(&location, LOOKUP_COST) {
                         break;
                     }
-                    let variable =
-                        name.map_or("a variable".to_owned(), |it| format!("variable `{it}`"));
+                    let (variable, place) = if !is_braced {
+                        ("a variable".to_owned(), Place::Doubtful)
+                    } else if path == self.dotenv {
+                        (format!("variable `{name}`"), Place::Dotenv)
+                    } else {
+                        (format!("variable `{name}`"), Place::Value)
+                    };
+                    self.usage.add_unset_in_file(name, place, &location);
                     let message = format!("{variable} is not set, defaulting to an empty string");
                     let hint = "set it, or put the value in single quotes if the `$` is literal";
                     self.report.warning(&location, "", &message, hint);
@@ -566,6 +683,14 @@ impl<'a> Loader<'a> {
             }
         }
     }
+}
+
+/// Returns the value of a variable, and adds its name to `given` unless it is empty.
+fn noting(given: &RefCell<BTreeSet<String>>, name: &str, value: Option<&str>) -> Option<String> {
+    if value.is_some_and(|it| !it.is_empty()) {
+        given.borrow_mut().insert(name.to_owned());
+    }
+    value.map(str::to_owned)
 }
 
 /// Returns the position of the first service that exceeds the limit.

@@ -269,6 +269,8 @@ pub struct Project {
     pub(crate) standby: Option<Located<RawValue>>,
     /// Values of the variables that configs and secrets take their content from, and that builds and steps name.
     pub(crate) variables: std::collections::BTreeMap<String, String>,
+    /// How its variables were filled in.
+    pub variable_use: smr_model::VariableUse,
 }
 
 impl Serialize for Project {

@@ -152,7 +152,13 @@ fn resolve_environment(
         let raw = file.format.as_ref().is_some_and(|format| format.value == "raw");
         let is_needed = file.required.as_ref().is_none_or(|it| it.0);
         let needed = is_needed.then_some(&file.location);
-        for (key, value) in loader.env_file(&path.path, raw, &visible, &before, needed) {
+        let stored = loader.stored_over(&path.path, &file.location);
+        let needed = needed.filter(|_| stored.is_none());
+        let mut lines = loader.env_file(&path.path, raw, &visible, &before, needed);
+        if let Some(stored) = stored {
+            lines = stored.laid_over(lines);
+        }
+        for (key, value) in lines {
             before.insert(key.clone(), value.clone());
             pairs.put(key, file.with(Some(value)));
         }

@@ -182,36 +182,47 @@ fn expand_braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Interpol
     }
 }
 
-/// Interpolates all scalars of a tree. Unset variables and errors are passed to `on_problem`; a scalar
-/// with an error is left unchanged.
+/// Receives an interpolated scalar, the keys that lead to it, and an unset variable or an error.
+type OnProblem<'f> = dyn FnMut(&Node, &[String], Result<&str, &InterpolationError>) + 'f;
+
+/// Interpolates all scalars of a tree, which lies under the keys `path`. A scalar with an error is left
+/// unchanged.
 pub(crate) fn interpolate_tree(
     node: &mut Node,
+    path: &mut Vec<String>,
     lookup: &mut Lookup<'_>,
-    on_problem: &mut dyn FnMut(&Node, Result<&str, &InterpolationError>),
+    on_problem: &mut OnProblem<'_>,
 ) {
     if lookup.meter.is_exceeded() {
         return;
     }
     match &mut node.content {
         Content::Scalar { text, .. } if text.contains('$') => {
-            let result = expand(text, lookup);
+            let fault = match expand(text, lookup) {
+                Ok(text) => {
+                    node.content = Content::Scalar { text, plain: false };
+                    None
+                }
+                Err(fault) => Some(fault),
+            };
             for name in std::mem::take(&mut lookup.missing) {
-                on_problem(node, Ok(&name));
+                on_problem(node, path, Ok(&name));
             }
-            match result {
-                Ok(text) => node.content = Content::Scalar { text, plain: false },
-                Err(fault) => on_problem(node, Err(&fault)),
+            if let Some(fault) = fault {
+                on_problem(node, path, Err(&fault));
             }
         }
         Content::Scalar { .. } => {}
         Content::List(items) => {
             for item in items {
-                interpolate_tree(item, lookup, on_problem);
+                interpolate_tree(item, path, lookup, on_problem);
             }
         }
         Content::Map(entries) => {
             for entry in entries {
-                interpolate_tree(&mut entry.value, lookup, on_problem);
+                path.push(entry.key.clone());
+                interpolate_tree(&mut entry.value, path, lookup, on_problem);
+                path.pop();
             }
         }
     }

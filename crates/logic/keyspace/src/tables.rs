@@ -127,6 +127,16 @@ tables! {
         writers: &[User, Leader], worker: Nothing, encrypted: &[],
         removed_with: None,
     }
+    /// By group, the variables that users have stored for a Compose project.
+    VARIABLES[Text]: smr_model::SealedVariables = "/smr/project-variables/" {
+        writers: &[User], worker: Nothing, encrypted: &["/sealed"],
+        removed_with: None,
+    }
+    /// By group, the variables that had a value at the last apply of a Compose project.
+    APPLIED_VARIABLES[Text]: smr_model::AppliedVariables = "/smr/project-variables-applied/" {
+        writers: &[User, Leader], worker: Nothing, encrypted: &[],
+        removed_with: None,
+    }
     /// By name, the last take-over from Compose or Swarm, encrypted. Later applies of a project read what it kept.
     TAKE_OVERS[Text]: String = "/smr/take-over/" {
         writers: &[Admin], worker: Nothing, encrypted: &[""],

@@ -12,4 +12,5 @@ pub(crate) mod replaced_mounts;
 pub(crate) mod second_project;
 pub(crate) mod socket_roles;
 pub(crate) mod standby_notes;
+pub(crate) mod variables;
 pub(crate) mod volumes;

@@ -10,6 +10,7 @@ pub(crate) mod origins;
 pub(crate) mod pre_start;
 pub(crate) mod releases;
 pub(crate) mod take_overs;
+pub(crate) mod variables;
 
 use smr_keyspace::{PROJECT_NAMES, PROJECTS, ProjectName};
 

@@ -167,6 +167,9 @@ pub struct AlertList {
     /// What an administrator should know about the cluster's protection. None of it is an error.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// The groups of the projects whose stored variables have changed since their last apply.
+    #[serde(default, rename = "unreleasedVariables", skip_serializing_if = "Vec::is_empty")]
+    pub unreleased_variables: Vec<String>,
     /// Which failures nobody would be notified of, and the remedy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unnotified: Option<String>,

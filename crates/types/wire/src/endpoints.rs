@@ -441,6 +441,21 @@ endpoints! {
         access: Operator, stale: false, timeout: true,
         query: DeleteQuery, body: (), response: Json<DeleteResponse>;
 
+    /// List the names of the variables that the cluster stores for a Compose project.
+    LIST_VARIABLES: Get "/api/v1/projects/{name}/variables",
+        access: Viewer, stale: true, timeout: true,
+        query: (), body: (), response: Json<ProjectVariables>;
+
+    /// Get those variables with their values; the audit log records it.
+    GET_VARIABLE_VALUES: Get "/api/v1/projects/{name}/variables/values",
+        access: Operator, stale: false, timeout: true,
+        query: (), body: (), response: Json<ProjectVariables>;
+
+    /// Store and remove variables of a Compose project; its next apply releases them.
+    PATCH_VARIABLES: Patch "/api/v1/projects/{name}/variables",
+        access: Operator, stale: false, timeout: true,
+        query: (), body: Json<VariablesPatch>, response: Json<VariablesChanged>;
+
     /// Return objects or projects to their last good release.
     ROLL_BACK: Post "/api/v1/rollback",
         access: Operator, stale: false, timeout: true,

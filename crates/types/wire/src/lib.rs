@@ -35,6 +35,7 @@ mod stream;
 mod take_overs;
 mod upgrade;
 mod usage;
+mod variables;
 mod volumes;
 
 pub use access::Access;
@@ -121,6 +122,9 @@ pub use upgrade::{
     version_label,
 };
 pub use usage::{NodeUsage, ReplicaUsage, SilentNode, UsageList, UsageQuery, UsageSample};
+pub use variables::{
+    ProjectVariable, ProjectVariables, VariableAssignment, VariablesChanged, VariablesPatch,
+};
 pub use volumes::{
     CopyAction, CopyRequest, CopyView, VolumeForget, VolumeForgotten, VolumeList, VolumePlace,
     VolumePlaced, VolumeView,

@@ -21,6 +21,7 @@ impl EventsHandle<'_> {
         let receivers = self.control.raw_row(&ALERT_RECEIVERS)?;
         Ok(AlertList {
             notes: Vec::new(),
+            unreleased_variables: Vec::new(),
             unnotified: None,
             revision: found.revision,
             stale: self.control.is_stale(),

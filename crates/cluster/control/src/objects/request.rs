@@ -1,6 +1,6 @@
 //! Decodes an apply from the control API's body and query.
 
-use smr_model::{Definition, DirectoryMount, Kind, ObjectKey};
+use smr_model::{Definition, DirectoryMount, Kind, ObjectKey, VariableUse};
 use smr_planning::{ApplyRequest, ComposeInput, Home, OrphanPolicy, Precondition};
 use smr_wire::ApplyQuery;
 
@@ -23,6 +23,7 @@ pub fn decode_apply(body: &str, source: &str, query: &ApplyQuery) -> Result<Appl
 
     let mut request = with_query(ApplyRequest::parsed(definitions, warnings), query)?;
     request.compose.directories = DirectoryMount::from_comments(body);
+    request.compose.variables = VariableUse::from_comments(body);
     Ok(request)
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use smr_keyspace::{DIRECTORIES, TAKE_OVERS};
-use smr_model::{Definition, DirectoryMount, ObjectKey};
+use smr_model::{Definition, DirectoryMount, ObjectKey, VariableUse};
 use smr_planning::{Actor, ProjectData};
 use smr_wire::{ApplyResult, DeleteResponse, Warning};
 
@@ -81,6 +81,9 @@ impl ProjectsHandle<'_> {
             .await?;
         if !forget.is_empty() {
             self.control.write(forget).await?;
+        }
+        for project in VariableUse::from_comments(body) {
+            self.forget_variables(&project.group).await?;
         }
         Ok(done)
     }

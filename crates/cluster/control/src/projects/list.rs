@@ -82,6 +82,7 @@ impl ProjectsHandle<'_> {
                     smr_keyspace::TAKE_OVERS.key(&group).delete(),
                 ])
                 .await?;
+            self.forget_variables(&group).await?;
         }
         Ok(removed)
     }

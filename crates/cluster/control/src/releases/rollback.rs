@@ -106,8 +106,9 @@ impl ReleasesHandle<'_> {
                     self.control.objects().propose(request, Default::default(), actor).await?;
                 }
 
-                let RollbackPlan { parts, results, warnings } =
+                let RollbackPlan { parts, results, mut warnings } =
                     self.control.planner().plan_rollback(rollback, actor)?;
+                warnings.extend(self.control.projects().variables_after(&results));
                 crate::events::audit::note_parts(&parts);
                 let written = tx.commit_parts(if dry_run { Vec::new() } else { parts }).await?;
                 Ok(RollbackResponse {

@@ -25,7 +25,8 @@ pub(super) async fn list(
 ) -> Result<Json<AlertList>, Failure> {
     let list = control.events().alerts().await?;
     let unnotified = api.runtime.alerts.unnotified(&list.receivers);
-    Ok(Json(AlertList { notes: control.admin().notes(), unnotified, ..list }))
+    let unreleased_variables = control.projects().unreleased_variables();
+    Ok(Json(AlertList { notes: control.admin().notes(), unreleased_variables, unnotified, ..list }))
 }
 
 pub(super) async fn test(

@@ -79,6 +79,9 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/verdicts", READ),
     ("GET", "/api/v1/projects/shop", READ),
     ("DELETE", "/api/v1/projects/shop", CHANGE),
+    ("GET", "/api/v1/projects/shop/variables", READ),
+    ("GET", "/api/v1/projects/shop/variables/values", CHANGE),
+    ("PATCH", "/api/v1/projects/shop/variables", CHANGE),
     ("POST", "/api/v1/rollback", CHANGE),
     ("POST", "/api/v1/purge", CHANGE),
     ("GET", "/api/v1/gitops", READ),
@@ -279,6 +282,9 @@ async fn apply_passwords(lab: &Lab) {
         let applied = request(&operator, lab, "POST", routes::APPLY).body(body).send().await;
         assert_eq!(applied.unwrap().status(), StatusCode::OK);
     }
+    let stored = serde_json::json!({"set": [{"name": "STORED", "value": "hunter2"}]});
+    let stored = serde_json::from_value(stored).unwrap();
+    lab.api(Role::Operator).patch_variables("shop", &stored).await.unwrap();
     let key = smr_model::ObjectKey::new(smr_model::Kind::Containers, "g", "web");
     let change =
         |path: &str, value: &str| serde_json::json!({"op": "add", "path": path, "new": value});

@@ -10,3 +10,4 @@ mod mistakes;
 mod projects;
 mod routes;
 mod services;
+mod variables;

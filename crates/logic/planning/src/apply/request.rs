@@ -63,6 +63,8 @@ pub struct ComposeInput {
     pub is_name_derived: bool,
     /// The relative directories that the services mount.
     pub directories: Vec<DirectoryMount>,
+    /// How the variables of each project were filled in.
+    pub variables: Vec<smr_model::VariableUse>,
     /// The result of [`Planner::plan_data`](crate::Planner::plan_data), if the caller has called that.
     pub fitted: Option<ProjectData>,
     /// The pushed builds to release.

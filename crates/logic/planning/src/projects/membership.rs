@@ -145,6 +145,10 @@ impl Planner<'_> {
             part.claimed_groups.push(group);
         }
 
+        for group in projects.by_group.keys() {
+            is_change |= self.check_variables(request, group, all, &mut part)?;
+        }
+
         // Orphans stay on the list until they are deleted.
         if let Some((group, before)) = &projects.listed {
             let defined = all.iter().map(|definition| definition.key());
