@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use smr_control::{Actor, ApplyRequest, read_definitions};
 use smr_git::Tree;
-use smr_model::{Definition, DirectoryMount};
+use smr_model::{Definition, DirectoryMount, VariableUse};
 use smr_registry::Bundle;
 use smr_wire::{ApiError, ApplyQuery, ApplyResponse, Code, PackApply};
 
@@ -44,12 +44,17 @@ impl Gitops {
         };
         let mut wanted: Vec<SourcedDefinition> = definitions.into_iter().map(of_source).collect();
         let mut directories = DirectoryMount::from_comments(&request.documents);
+        let mut variables = VariableUse::from_comments(&request.documents);
         for pack in request.packs {
             let bundle: Bundle = serde_json::from_value(pack).map_err(|error| {
                 ApiError::new(Code::BadRequest, format!("invalid pack: {error}"))
             })?;
             policy.check(&bundle).map_err(Failure::into_api_error)?;
-            let inputs = Inputs { set: request.set.clone(), ..Inputs::default() };
+            let inputs = Inputs {
+                set: request.set.clone(),
+                control: Some(control.clone()),
+                ..Inputs::default()
+            };
             let work = move |inputs: &Inputs| {
                 // Prefix file names in messages with the pack reference.
                 let tree = Tree { directory: bundle.reference.clone(), ..tree(&bundle, "")? };
@@ -59,6 +64,7 @@ impl Gitops {
                 self.read_definitions(inputs, work).await.map_err(Failure::into_api_error)?;
             wanted.extend(read.wanted);
             directories.extend(read.directories);
+            variables.extend(read.variables.used);
             warnings.extend(read.warnings);
         }
         let errors = duplicate_errors(&wanted);
@@ -72,6 +78,7 @@ impl Gitops {
         let mut request =
             smr_control::with_query(ApplyRequest::parsed(Vec::new(), warnings), query)?;
         request.compose.directories = directories;
+        request.compose.variables = variables;
         for sourced in wanted {
             let compose = &mut request.compose;
             if sourced.is_from_compose {

@@ -7,7 +7,7 @@ use std::{
 
 use jiff::{SignedDuration, Timestamp};
 use smr_control::{Change, Error, Reflector};
-use smr_keyspace::{GITOPS, GITOPS_REQUESTS, OBJECTS};
+use smr_keyspace::{GITOPS, GITOPS_REQUESTS, OBJECTS, VARIABLES};
 use smr_model::{DEFAULT_PREFIX, Kind, ObjectKey};
 use smr_store::WatchBatch;
 use tokio::task::{Id, JoinError, JoinSet};
@@ -94,7 +94,7 @@ impl Gitops {
     /// Reconciles all repositories as the leader of `term`, until the future is dropped.
     pub async fn run(&self, term: u64) {
         self.comparisons.clear();
-        let ranges = [OBJECTS.range(), GITOPS_REQUESTS.range()];
+        let ranges = [OBJECTS.range(), GITOPS_REQUESTS.range(), VARIABLES.range()];
         let mut changes = Reflector::new(self.control().store(), ranges);
         let mut entries: BTreeMap<Name, Entry> = BTreeMap::new();
         let mut running: JoinSet<(Name, Result<Reconciled, Failure>)> = JoinSet::new();
@@ -191,6 +191,10 @@ fn schedule_affected(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
                 entries.entry((name.group, name.name)).or_default().schedule(soon);
             }
             continue;
+        }
+        // A repository that lacks a variable has no objects yet, which would tell its project.
+        if change.key(&VARIABLES).is_some() {
+            entries.values_mut().for_each(|entry| entry.schedule(soon));
         }
         let Some(key) = change.key(&OBJECTS) else { continue };
         for entry in entries.values_mut().filter(|entry| entry.watched.contains(&key)) {

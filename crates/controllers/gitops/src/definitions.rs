@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use smr_control::{Error as ControlError, ProjectData};
+use smr_control::{Control, Error as ControlError, ProjectData};
 use smr_git::{Repository, Tree};
 use smr_model::{Definition, DirectoryMount, FileName, ObjectKey, ReasonCode};
 use smr_pack::{ComposeOptions, Error as PackError, MemoryDir, SourceText};
@@ -17,6 +17,7 @@ use crate::{
     failure::{Failure, describe},
     parse_cache::{Parsed, ParsedFiles},
     project_data::{SubmoduleMount, submodule_mounts},
+    variables::Variables,
 };
 
 /// Maximum number of warnings and notes kept per directory. `MAX_REMARK_CHARS` limits the length of each, in
@@ -57,6 +58,8 @@ pub(crate) struct LoadedDefinitions {
     pub(crate) submodules: Vec<SubmoduleMount>,
     /// What the directories are in the cluster, after [`Self::fit_to_data`].
     pub(crate) data: ProjectData,
+    /// The variables with which a Compose project was read.
+    pub(crate) variables: Variables,
 }
 
 impl LoadedDefinitions {
@@ -108,6 +111,8 @@ pub(crate) struct Inputs {
     /// The repository URL. An unnamed Compose project at the repository root is named after it;
     /// elsewhere, after its directory.
     pub(crate) repository: String,
+    /// The cluster whose stored variables a Compose project gets.
+    pub(crate) control: Option<Control>,
     /// The parse cache from the previous read.
     pub(crate) parse_cache: ParsedFiles,
     /// Cancels the read.
@@ -134,6 +139,18 @@ pub(crate) fn read(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions, Fa
 /// Reads a directory the way `apply` reads a local one. Files are named by their paths in the
 /// repository.
 pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions, Failure> {
+    let mut variables = Variables::default();
+    match read_tree(tree, inputs, &mut variables) {
+        Ok(read) => Ok(LoadedDefinitions { variables, ..read }),
+        Err(failure) => Err(variables.redact_failure(failure)),
+    }
+}
+
+fn read_tree(
+    tree: &Tree,
+    inputs: &Inputs,
+    variables: &mut Variables,
+) -> Result<LoadedDefinitions, Failure> {
     let mut dir = MemoryDir::new(&tree.directory);
     for file in &tree.files {
         dir.add(&file.path, &file.bytes, file.executable).map_err(|error| {
@@ -153,8 +170,7 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
     };
 
     let now = jiff::Timestamp::now();
-    let found = smr_pack::read_memory_dir(&dir, &inputs.set, now, &compose, &decrypt);
-    let found = found.map_err(|error| {
+    let refuse = |error: PackError| {
         let code = if matches!(error, PackError::Encrypted { .. }) {
             ReasonCode::Encrypted
         } else {
@@ -162,6 +178,9 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
         };
         let message = decryptor.redact(describe(&error));
         Failure::definitions(code, message.clone(), vec![message])
+    };
+    let found = variables.read(inputs.control.as_ref(), compose, |compose| {
+        smr_pack::read_memory_dir(&dir, &inputs.set, now, compose, &decrypt).map_err(refuse)
     })?;
 
     let redact = |message: String| decryptor.redact(message);
@@ -174,6 +193,7 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
         directories: found.sources.iter().flat_map(|it| it.directories.clone()).collect(),
         submodules: found.sources.iter().flat_map(|it| submodule_mounts(tree, it)).collect(),
         data: ProjectData::default(),
+        variables: Variables::default(),
     };
 
     let (mut errors, mut size) = (Vec::new(), 0);
@@ -184,7 +204,7 @@ pub(crate) fn read_all(tree: &Tree, inputs: &Inputs) -> Result<LoadedDefinitions
             return Err(Failure::cancelled());
         }
         let file = &source.file;
-        let is_secret = decryptor.may_contain_secrets(file, &files);
+        let is_secret = decryptor.may_contain_secrets(file, &files) || variables.has_stored();
         match pass.read(&source.text, file) {
             Ok(Parsed { definitions, warnings, size: more }) => {
                 size += more;

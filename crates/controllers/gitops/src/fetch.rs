@@ -88,7 +88,8 @@ impl Gitops {
     pub(crate) async fn inputs(&self, spec: &GitopsSpec) -> Result<Inputs, Failure> {
         let age_key = age_key(self.control(), spec).await?;
         let repository = spec.repo_url.clone();
-        Ok(Inputs { set: spec.set.clone(), age_key, repository, ..Inputs::default() })
+        let control = Some(self.control().clone());
+        Ok(Inputs { set: spec.set.clone(), age_key, repository, control, ..Inputs::default() })
     }
 }
 

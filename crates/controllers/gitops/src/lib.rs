@@ -44,6 +44,7 @@ mod signature_policy;
 mod source;
 mod stored;
 mod translation_drift;
+mod variables;
 
 pub use gitops::{Gitops, Options};
 pub use manifests::keep_manifests;

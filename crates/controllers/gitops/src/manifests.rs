@@ -15,7 +15,7 @@ use std::{
 };
 
 use smr_control::{Actor, ApplyRequest, Change, Control, Reflector, read_definitions};
-use smr_keyspace::OBJECTS;
+use smr_keyspace::{OBJECTS, VARIABLES};
 use smr_model::{Definition, ObjectKey};
 use smr_store::WatchBatch;
 use smr_wire::GitopsObjectState;
@@ -27,6 +27,7 @@ use crate::{
     failure::Failure,
     inventory::Inventory,
     plan::{PlanContext, check_owners},
+    variables::Variables,
 };
 
 /// The directory is polled, because a watcher misses a link that gets a new target.
@@ -35,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Keeps a directory applied until the future is dropped. An error in one file is logged and does
 /// not affect the others.
 pub async fn keep_manifests(dir: PathBuf, control: Control) {
-    let mut objects = Reflector::new(control.store(), [OBJECTS.range()]);
+    let mut objects = Reflector::new(control.store(), [OBJECTS.range(), VARIABLES.range()]);
     let mut manifests = Manifests::new(dir, control);
     // Consume the initial notification; the first pass covers the existing objects.
     objects.changed().await;
@@ -53,7 +54,7 @@ pub async fn keep_manifests(dir: PathBuf, control: Control) {
                     }
                 }
                 change = objects.next() => match change {
-                    Change::One(batch) if changed_keys(&batch).is_disjoint(&manifests.defined) => {}
+                    Change::One(batch) if !is_affected(&batch, &manifests.defined) => {}
                     Change::One(_) | Change::Everything => break,
                 },
             }
@@ -61,10 +62,12 @@ pub async fn keep_manifests(dir: PathBuf, control: Control) {
     }
 }
 
-/// Returns the keys of the objects changed in a batch.
-fn changed_keys(batch: &WatchBatch) -> BTreeSet<ObjectKey> {
-    let changes = batch.events.iter().map(smr_keyspace::Change::from);
-    changes.filter_map(|change| change.key(&OBJECTS)).collect()
+/// Returns whether a batch changes one of the defined objects, or the variables of any project.
+fn is_affected(batch: &WatchBatch, defined: &BTreeSet<ObjectKey>) -> bool {
+    batch.events.iter().map(smr_keyspace::Change::from).any(|change| {
+        change.key(&VARIABLES).is_some()
+            || change.key(&OBJECTS).is_some_and(|key| defined.contains(&key))
+    })
 }
 
 /// The state of a manifests directory.
@@ -222,16 +225,20 @@ impl Manifests {
 struct LogDeduplicator {
     previous: BTreeSet<String>,
     current: BTreeSet<String>,
+    /// The variables of the project that is being applied, whose values are not logged.
+    variables: Variables,
 }
 
 impl LogDeduplicator {
     fn warning(&mut self, file: &Path, text: &str) {
         if self.is_new(file, text) {
+            let text = self.variables.redact(text);
             tracing::warn!(file = %file.display(), "{text}");
         }
     }
 
     fn error(&mut self, file: &Path, failure: &Failure, what: &str) {
+        let failure = self.variables.redact_failure(failure.clone());
         let error = &failure.reason.message;
         if self.is_new(file, error) {
             let details = failure.mistakes.join("; ");
@@ -248,5 +255,6 @@ impl LogDeduplicator {
 
     fn next_pass(&mut self) {
         self.previous = std::mem::take(&mut self.current);
+        self.variables = Variables::default();
     }
 }

@@ -25,6 +25,7 @@ use crate::{
     schedule::{is_due, next_poll, next_retry},
     source::is_pack,
     stored, translation_drift,
+    variables::Variables,
 };
 
 /// Number of syncs kept in the history.
@@ -56,6 +57,8 @@ struct Round<'g> {
     compared: Option<ObjectsFingerprint>,
     /// The differences of that comparison that are not drift.
     held: Held,
+    /// The variables of the commit that was read last.
+    variables: Variables,
 }
 
 impl Gitops {
@@ -97,8 +100,10 @@ impl Gitops {
             key,
             compared: None,
             held: Held::default(),
+            variables: Variables::default(),
         };
         let outcome = round.reconcile().await;
+        let outcome = outcome.map_err(|failure| round.variables.redact_failure(failure));
         let reconciled = round.finish(outcome).await;
         metrics::histogram!("smr_gitops_reconcile_seconds").record(started.elapsed());
         reconciled
@@ -167,7 +172,7 @@ impl Round<'_> {
         let is_sync = self.requests.iter().any(|(action, ..)| *action == GitopsAction::Sync);
         let now = self.comparison_inputs(&commit, ObjectsFingerprint::read(self.control())?);
         // Never skip packs: the nodes' signature policy may have changed.
-        let may_rest = !is_sync && !is_pack(&self.spec);
+        let may_rest = !is_sync && !is_pack(&self.spec) && !self.awaits_variables()?;
         if may_rest && self.gitops.comparisons.is_unchanged(&self.key, &now) {
             return Ok(());
         }
@@ -185,7 +190,8 @@ impl Round<'_> {
                 return Err(failure);
             }
         };
-        let is_new = self.synced_commit().is_none_or(|synced| synced != commit);
+        let is_new = self.synced_commit().is_none_or(|synced| synced != commit)
+            || self.has_new_variables()?;
         self.compare(&wanted, requester.is_some(), is_new).await?;
         let is_wanted = requester.is_some() || (self.spec.automatic_sync && self.may_start()?);
         let is_retry = !self.held.rolled_back.is_empty() && !self.is_applied_as_defined();
@@ -204,6 +210,25 @@ impl Round<'_> {
         let compared = compared.map(|objects| self.comparison_inputs(&commit, objects));
         self.gitops.comparisons.set(&self.key, compared);
         Ok(())
+    }
+
+    /// Returns whether the stored variables of the project have changed, which counts as a new commit.
+    fn has_new_variables(&self) -> Result<bool, Failure> {
+        self.has_unreleased(self.variables.used.iter().map(|it| it.group.as_str()))
+    }
+
+    /// Tells the same from the objects of the last comparison, before a commit is read.
+    fn awaits_variables(&self) -> Result<bool, Failure> {
+        self.has_unreleased(self.status.objects.iter().map(|it| it.key.group.as_str()))
+    }
+
+    fn has_unreleased<'a>(&self, groups: impl Iterator<Item = &'a str>) -> Result<bool, Failure> {
+        for group in groups.collect::<BTreeSet<_>>() {
+            if self.control().projects().has_unreleased_variables(group)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns whether an automatic sync has anything to correct.
@@ -229,8 +254,9 @@ impl Round<'_> {
         let Ok(LoadedDefinitions { wanted, data, .. }) = self.read(synced).await else {
             return Ok(());
         };
-        self.compare(&wanted, false, false).await?;
-        if self.has_drift() && self.may_start()? {
+        let is_new = self.has_new_variables()?;
+        self.compare(&wanted, false, is_new).await?;
+        if (is_new || self.has_drift()) && self.may_start()? {
             self.sync(synced, &wanted, &data, String::new()).await?;
         }
         Ok(())
@@ -277,7 +303,7 @@ impl Round<'_> {
     }
 
     /// Reads the definitions of a fetched commit.
-    async fn read(&self, commit: &GitCommit) -> Result<LoadedDefinitions, Failure> {
+    async fn read(&mut self, commit: &GitCommit) -> Result<LoadedDefinitions, Failure> {
         let cache = &self.gitops.comparisons;
         let known = cache.costly_failure(&self.key, &commit.id, self.generation);
         if let Some(failure) = known.filter(|_| self.requests.is_empty()) {
@@ -290,7 +316,15 @@ impl Round<'_> {
         {
             cache.set_costly(&self.key, &commit.id, self.generation, failure.clone());
         }
-        read?.fit_to_data(self.control(), &self.me).await
+        let mut read = read?;
+        self.variables = std::mem::take(&mut read.variables);
+
+        let fitted = read.fit_to_data(self.control(), &self.me).await;
+        let mut read = fitted.map_err(|failure| self.variables.redact_failure(failure))?;
+        for remark in read.warnings.iter_mut().map(|it| &mut it.message).chain(&mut read.notes) {
+            *remark = self.variables.redact(remark);
+        }
+        Ok(read)
     }
 
     /// Compares the definitions with the stored objects. Fails if one has another owner.
@@ -400,6 +434,7 @@ impl Round<'_> {
                 projects: project_names(wanted),
                 is_whole_project: wanted.iter().any(|it| it.is_from_compose),
                 fitted: Some(data.clone()),
+                variables: self.variables.used.clone(),
                 ..ComposeInput::default()
             },
             orphans: OrphanPolicy::RemoveThese(extra.clone()),
@@ -460,7 +495,10 @@ impl Round<'_> {
     }
 
     /// Adds the warnings of an apply to the notes, and records them as events.
-    async fn report_warnings(&mut self, warnings: Vec<Warning>) -> Result<(), Failure> {
+    async fn report_warnings(&mut self, mut warnings: Vec<Warning>) -> Result<(), Failure> {
+        for warning in &mut warnings {
+            warning.message = self.variables.redact(&warning.message);
+        }
         let noted =
             LoadedDefinitions { warnings: warnings.clone(), ..LoadedDefinitions::default() };
         self.status.notes.extend(noted.remarks());

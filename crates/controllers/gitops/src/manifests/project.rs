@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-use smr_control::{ApplyRequest, ComposeInput, OrphanPolicy, read_definitions};
+use smr_control::{ApplyRequest, ComposeInput, Control, OrphanPolicy, read_definitions};
 use smr_model::{Kind, ObjectKey, ReasonCode};
 use smr_pack::{ComposeOptions, LoadedSources};
 
@@ -14,6 +14,7 @@ use crate::{
     definitions::SourcedDefinition,
     failure::{Failure, describe},
     inventory::Inventory,
+    variables::Variables,
 };
 
 impl Manifests {
@@ -24,7 +25,10 @@ impl Manifests {
         inventory: &Inventory,
         earlier: &mut BTreeMap<ObjectKey, SourcedDefinition>,
     ) -> Result<(), Failure> {
-        let LoadedSources { sources, warnings, inactive, .. } = load(dir).await?;
+        let (loaded, variables) = load(dir, self.control.clone()).await?;
+        let LoadedSources { sources, warnings, inactive, .. } = loaded;
+        let used = variables.used.clone();
+        self.log.variables = variables;
         for warning in warnings {
             self.log.warning(dir, &warning);
         }
@@ -38,10 +42,16 @@ impl Manifests {
         self.control.projects().fit_to_data(&mut fitted, &directories, &|_| true, false).await?;
         let changed = self.changes(&first.file, fitted, inventory, earlier).await?;
 
+        let mut is_recorded = true;
+        for used in &used {
+            is_recorded &= self.control.projects().has_applied_variables(used)?;
+        }
+
         let compose = ComposeInput {
             is_whole_project: true,
             projects: vec![first.project.clone()],
             directories,
+            variables: used,
             ..ComposeInput::default()
         };
         let mut request = ApplyRequest { compose, ..ApplyRequest::parsed(definitions, Vec::new()) };
@@ -62,7 +72,7 @@ impl Manifests {
 
         let new_images = self.control.images().images_of_new(&request.definitions);
         crate::project_data::check_replacements(&self.control, new_images, &orphans).await?;
-        if changed.is_empty() && orphans.is_empty() {
+        if changed.is_empty() && orphans.is_empty() && is_recorded {
             return Ok(());
         }
 
@@ -75,21 +85,24 @@ impl Manifests {
     }
 }
 
-async fn load(dir: &Path) -> Result<LoadedSources, Failure> {
+async fn load(dir: &Path, control: Control) -> Result<(LoadedSources, Variables), Failure> {
     let refuse = |message: String| Failure::definitions(ReasonCode::Pack, message, Vec::new());
     let dir = dir.to_owned();
     let options = ComposeOptions { reads_definitions: true, ..ComposeOptions::default() };
     let read = tokio::task::spawn_blocking(move || {
-        smr_pack::read_encrypted_dir(&dir, &[], jiff::Timestamp::now(), &options, &Ok)
+        let mut variables = Variables::default();
+        let loaded = variables.read(Some(&control), options, |options| {
+            smr_pack::read_encrypted_dir(&dir, &[], jiff::Timestamp::now(), options, &Ok)
+                .map_err(|it| refuse(describe(&it)))
+        });
+        (loaded, variables)
     });
-    let loaded = read
-        .await
-        .map_err(|it| Failure::internal(&it.to_string()))?
-        .map_err(|it| refuse(describe(&it)))?;
+    let (loaded, variables) = read.await.map_err(|it| Failure::internal(&it.to_string()))?;
+    let loaded = loaded.map_err(|failure| variables.redact_failure(failure))?;
     if loaded.is_name_derived {
         let message = "add `name:` to the Compose file, or the project would start with empty volumes when its \
                        directory is renamed";
         return Err(refuse(message.to_owned()));
     }
-    Ok(loaded)
+    Ok((loaded, variables))
 }

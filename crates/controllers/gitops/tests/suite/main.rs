@@ -14,3 +14,4 @@ mod retries;
 mod rollbacks;
 mod support;
 mod trouble;
+mod variables;
