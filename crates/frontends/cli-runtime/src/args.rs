@@ -27,6 +27,7 @@ mod rollout;
 mod target;
 mod top;
 mod user;
+mod var;
 mod volume;
 
 use std::path::PathBuf;
@@ -63,6 +64,7 @@ pub use rollout::*;
 pub use target::*;
 pub use top::*;
 pub use user::*;
+pub use var::*;
 pub use volume::*;
 
 use crate::complete;

@@ -360,7 +360,7 @@ impl ApplyInput {
                 "apply the project's directory",
             ));
         }
-        let mut options = ReadOptions::new(settings, &args.variables)?;
+        let mut options = ReadOptions::for_cluster(settings, &args.variables)?;
         options.compose.builds = selection;
         if builds {
             options.refuse_empty_project()?;

@@ -102,6 +102,9 @@ fn action(method: &str, path: &str) -> String {
 
     match (method, &parts[..]) {
         ("REVEAL", ["backup"]) => "create a cluster backup".to_owned(),
+        (_, ["projects", name, "variables", ..]) => {
+            format!("{} the variables of {name}", verb_of(method))
+        }
         ("POST", ["apply", ..]) => "apply".to_owned(),
         ("POST", ["take-overs"]) => "take over".to_owned(),
         ("POST", ["operations" | "copies"]) => "operate on a volume".to_owned(),
@@ -158,6 +161,7 @@ mod tests {
             ("GET", "/replicas/shop/web/files", "copy from shop/web"),
             ("POST", "/rollouts/shop/web/undo", "undo shop/web"),
             ("POST", "/rollback", "rollback"),
+            ("REVEAL", "/projects/shop/variables/values", "reveal the variables of shop"),
             ("POST", "/users", "create a user"),
             ("REVEAL", "/objects/secret/shop/db", "reveal secret/shop/db"),
             ("DELETE", "/nodes/node-2", "delete node node-2"),

@@ -58,6 +58,7 @@ mod token;
 mod top;
 pub mod upgrade;
 pub mod user;
+mod var;
 pub mod version;
 mod volume;
 mod wait_state;
@@ -90,6 +91,7 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::Operation(command) => block_on(operation::run(settings, command)),
         ClientCommand::Rollout(command) => block_on(rollout::run(settings, command)),
         ClientCommand::Rollback(args) => block_on(rollback::run(settings, &args)),
+        ClientCommand::Var(command) => block_on(var::run(settings, command)),
         ClientCommand::Cert(command) => block_on(cert::run(settings, command)),
         ClientCommand::Acme(command) => block_on(acme::run(settings, command)),
         ClientCommand::Schema => explain::schema(settings),

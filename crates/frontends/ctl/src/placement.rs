@@ -81,7 +81,7 @@ fn verdict(node: &NodeVerdict) -> String {
 
 /// Runs `plan`.
 pub(crate) async fn plan(settings: &Settings, args: PlanArgs) -> Outcome {
-    let options = ReadOptions::new(settings, &args.source.variables)?;
+    let options = ReadOptions::for_cluster(settings, &args.source.variables)?;
     let body = source::read_all(&args.source.sources, &options).await?;
     let client = settings.client()?;
     let query = ApplyQuery { source: Some(body.source.clone()), ..ApplyQuery::default() };

@@ -24,7 +24,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     let mut pieces = Vec::new();
     let mut keys = Vec::new();
     let mut projects = Vec::new();
-    let mut options = ReadOptions::new(settings, &args.variables)?;
+    let mut options = ReadOptions::for_cluster(settings, &args.variables)?;
     options.compose.is_removal = true;
     if args.volumes {
         options.refuse_empty_project()?;

@@ -12,14 +12,14 @@ use std::{
 };
 
 pub(crate) use body::Body;
-pub(crate) use options::ReadOptions;
+pub(crate) use options::{ReadOptions, environment};
 pub(crate) use origin::{git, origin};
 use smr_cli_runtime::{
     error::Error,
     temp_dir::{TempDir, private_temp_dir},
 };
 use smr_client::Download;
-use smr_pack::{LoadedSources, SourceText};
+use smr_pack::{ComposeOptions, LoadedSources, SourceText};
 use smr_template::Delimiters;
 
 use crate::pack;
@@ -41,7 +41,7 @@ pub(crate) enum Source {
 pub(crate) async fn read(names: &[&str], options: &ReadOptions) -> Result<Source, Error> {
     let (name, set, now) = (names[0], options.set.as_slice(), options.now);
     if name == "-" {
-        return from_text(smr_pack::read_stdin()?, options);
+        return from_text(smr_pack::read_stdin()?, options).await;
     }
     if name.starts_with("http://") || name.starts_with("https://") {
         return from_url(name, options).await;
@@ -52,21 +52,18 @@ pub(crate) async fn read(names: &[&str], options: &ReadOptions) -> Result<Source
     let path = Path::new(name);
     if is_archive(name) && path.is_file() {
         let read = |source| Error::Read { path: path.to_owned(), source };
-        return from_archive(&fs::read(path).map_err(read)?, name, options);
+        return from_archive(&fs::read(path).map_err(read)?, name, options).await;
     }
     let no_decrypt = |piece| Ok(piece);
     if path.is_dir() {
-        let loaded = smr_pack::read_encrypted_dir(path, set, now, &options.compose, &no_decrypt)?;
-        return Ok(into_source(loaded));
+        let read =
+            |it: &ComposeOptions| smr_pack::read_encrypted_dir(path, set, now, it, &no_decrypt);
+        return Ok(into_source(options.load(&options.compose, read).await?));
     }
     if smr_pack::is_compose_file(path) {
         let paths: Vec<PathBuf> = names.iter().map(PathBuf::from).collect();
-        return Ok(into_source(smr_pack::read_project(
-            &paths,
-            set,
-            &options.compose,
-            &no_decrypt,
-        )?));
+        let read = |it: &ComposeOptions| smr_pack::read_project(&paths, set, it, &no_decrypt);
+        return Ok(into_source(options.load(&options.compose, read).await?));
     }
     if path.exists() {
         let piece = smr_pack::read_file(path)?;
@@ -108,7 +105,7 @@ pub(crate) async fn project(names: &[&str], options: &ReadOptions) -> Result<Loa
                 smr_client::fetch_text(url, DOWNLOAD_TIMEOUT).await?,
             ),
         };
-        project_text(piece, options)?
+        project_text(piece, options).await?
     } else {
         let message = format!("`{}` is not a Compose file", names[0]);
         return Err(Error::usage(
@@ -147,25 +144,26 @@ pub(crate) fn group_by_project(names: &[String]) -> Vec<Vec<&str>> {
 }
 
 /// Reads a standalone text that has no directory.
-fn from_text(piece: SourceText, options: &ReadOptions) -> Result<Source, Error> {
+async fn from_text(piece: SourceText, options: &ReadOptions) -> Result<Source, Error> {
     if !smr_pack::is_compose(&piece.text) {
         return Ok(Source::Loaded(LoadedSources {
             sources: vec![piece],
             ..LoadedSources::default()
         }));
     }
-    Ok(into_source(project_text(piece, options)?))
+    Ok(into_source(project_text(piece, options).await?))
 }
 
 /// Reads a standalone Compose file. For standard input, the current directory provides the project
 /// name.
-fn project_text(piece: SourceText, options: &ReadOptions) -> Result<LoadedSources, Error> {
+async fn project_text(piece: SourceText, options: &ReadOptions) -> Result<LoadedSources, Error> {
     let mut compose = options.compose.clone();
     if !piece.file.contains("://") {
         let cwd = std::env::current_dir().unwrap_or_default();
         compose.directory_name = cwd.file_name().map(|name| name.to_string_lossy().into_owned());
     }
-    Ok(smr_pack::read_project_text(piece, &options.set, &compose)?)
+    let read = |it: &ComposeOptions| smr_pack::read_project_text(piece.clone(), &options.set, it);
+    options.load(&compose, read).await
 }
 
 /// Prints the warnings and notes, and wraps the result in a `Source`.
@@ -186,31 +184,31 @@ async fn from_url(url: &str, options: &ReadOptions) -> Result<Source, Error> {
     let limit = usize::try_from(smr_registry::PACK_LIMIT).unwrap_or(usize::MAX);
     let is_archive = &smr_registry::is_archive;
     match smr_client::fetch_text_or_archive(url, DOWNLOAD_TIMEOUT, is_archive, limit).await? {
-        Download::Text(page) => from_text(SourceText::new(url.to_owned(), page), options),
+        Download::Text(page) => from_text(SourceText::new(url.to_owned(), page), options).await,
         // Strip the query and fragment from the display name: they may contain a token.
         Download::Archive(archive) => {
             let name = url.split(['?', '#']).next().unwrap_or(url);
-            from_archive(&archive, name, options)
+            from_archive(&archive, name, options).await
         }
     }
 }
 
 /// Reads an archive that holds a pack, a project or definitions. Messages call it `name`.
-fn from_archive(archive: &[u8], name: &str, options: &ReadOptions) -> Result<Source, Error> {
+async fn from_archive(archive: &[u8], name: &str, options: &ReadOptions) -> Result<Source, Error> {
     let dir = private_temp_dir("smr-pack-")?;
     pack::unpack(archive, dir.path())?;
-    from_temp_dir(&dir, name, options)
+    from_temp_dir(&dir, name, options).await
 }
 
 /// Reads a pack from a registry, through a temporary directory.
 async fn from_registry(name: &str, options: &ReadOptions) -> Result<Source, Error> {
     let dir = private_temp_dir("smr-pack-")?;
     pack::download(&options.home, name, &options.registry, dir.path()).await?;
-    from_temp_dir(&dir, name, options)
+    from_temp_dir(&dir, name, options).await
 }
 
 /// Reads sources unpacked into a temporary directory. Messages call it `name`.
-fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Source, Error> {
+async fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Source, Error> {
     // Most archives wrap their contents in one top-level directory.
     let mut entries = fs::read_dir(dir.path()).into_iter().flatten().flatten();
     let top = match (entries.next(), entries.next()) {
@@ -227,22 +225,26 @@ fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Result<Sou
     }
     let no_decrypt = |piece| Ok(piece);
     let (set, now) = (options.set.as_slice(), options.now);
-    let loaded = smr_pack::read_encrypted_dir(&top, set, now, &compose, &no_decrypt);
     // Show the archive's name in messages instead of the temporary path.
     let temp_path = dir.path().display().to_string();
     let relabel = |text: &mut String| *text = text.replace(&temp_path, name);
-    let mut loaded = loaded.map_err(|error| match error {
-        smr_pack::Error::Compose { mut issues } => {
-            issues.iter_mut().for_each(relabel);
-            smr_pack::Error::Compose { issues }
-        }
-        error => error,
-    })?;
+    let read = |it: &ComposeOptions| {
+        smr_pack::read_encrypted_dir(&top, set, now, it, &no_decrypt).map_err(|error| match error {
+            smr_pack::Error::Compose { mut issues } => {
+                issues.iter_mut().for_each(relabel);
+                smr_pack::Error::Compose { issues }
+            }
+            error => error,
+        })
+    };
+    let mut loaded = options.load(&compose, read).await?;
     loaded.warnings.iter_mut().chain(&mut loaded.notes).for_each(relabel);
     for piece in &mut loaded.sources {
         relabel(&mut piece.file);
         piece.directories.iter_mut().for_each(|it| relabel(&mut it.position));
         piece.line_files.values_mut().for_each(relabel);
+        let unset = piece.variables.iter_mut().flat_map(|it| &mut it.unset);
+        unset.for_each(|it| relabel(&mut it.position));
     }
     Ok(into_source(loaded))
 }

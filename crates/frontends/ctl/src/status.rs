@@ -99,6 +99,7 @@ async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
     Ok(Facts {
         now: Timestamp::now(),
         problems: problems.items,
+        unreleased_variables: problems.unreleased_variables,
         unnotified: problems.unnotified,
         projects,
         objects: objects.items,
@@ -242,6 +243,10 @@ fn print_nodes_and_risks(printer: Printer, report: &Report, limit: usize) -> Res
             &format!("All replicas on one node: {}", list(&report.on_one_node)),
         )?;
         printer.line("  to spread them: smrctl cluster settings rebalance=continuous")?;
+    }
+    if !report.unreleased_variables.is_empty() {
+        let projects = list(&report.unreleased_variables);
+        print_wrapped(printer, &format!("Variables that wait for an apply or sync: {projects}"))?;
     }
     if let Some(note) = &report.unnotified {
         print_wrapped(printer, &format!("Note: {note}"))?;

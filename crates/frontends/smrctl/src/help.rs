@@ -10,7 +10,7 @@ const FOOT: &str = "Options:\n{options}{after-help}";
 
 const GROUPS: &[Group] = &[
     ("Set up", "machine context env registry completion commands"),
-    ("Deploy", "apply diff plan edit remove rollout rollback job gitops image"),
+    ("Deploy", "apply diff plan edit remove rollout rollback job var gitops image"),
     ("Inspect", "status ps list get inspect logs events top audit trace alerts dashboard"),
     ("Control containers", "start stop restart scale exec run cp port-forward"),
     (

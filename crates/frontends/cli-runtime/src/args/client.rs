@@ -46,6 +46,9 @@ pub enum ClientCommand {
     Operation(super::OperationCommand),
     /// Return objects or a project to the last good release
     Rollback(super::RollbackArgs),
+    /// Store the variables of a Compose project in the cluster
+    #[command(subcommand)]
+    Var(super::VarCommand),
     /// Show Git repositories and their sync status
     Gitops(GitopsArgs),
     /// Same as `gitops sync`

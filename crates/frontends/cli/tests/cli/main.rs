@@ -18,3 +18,4 @@ mod registry;
 mod removal;
 mod run;
 mod upgrade;
+mod variables;

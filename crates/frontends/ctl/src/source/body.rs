@@ -84,6 +84,9 @@ impl Body {
         for mount in body.segments.iter().flat_map(|it| &it.piece.directories) {
             body.text.push_str(&mount.to_comment());
         }
+        for used in body.segments.iter().flat_map(|it| &it.piece.variables) {
+            body.text.push_str(&used.to_comment());
+        }
         body
     }
 

@@ -11,7 +11,9 @@ use smr_cli_runtime::{
     error::Error,
     settings::Settings,
 };
-use smr_pack::ComposeOptions;
+use smr_client::Client;
+use smr_pack::{ComposeOptions, LoadedSources, StoredVariables};
+use smr_wire::Code;
 
 /// Options for reading sources.
 #[derive(Debug)]
@@ -26,19 +28,17 @@ pub(crate) struct ReadOptions {
     pub home: PathBuf,
     /// How to connect to the registries of `oci://` sources.
     pub registry: RegistryArgs,
+    /// The cluster whose stored variables Compose projects get.
+    cluster: Option<Client>,
 }
 
 impl ReadOptions {
     /// Builds the options from the command line, the environment and the context.
     pub(crate) fn new(settings: &Settings, variables: &VariableArgs) -> Result<Self, Error> {
-        let text = |(key, value): (std::ffi::OsString, std::ffi::OsString)| {
-            Some((key.into_string().ok()?, value.into_string().ok()?))
-        };
-        let environment: BTreeMap<String, String> = std::env::vars_os().filter_map(text).collect();
         let mut compose = ComposeOptions {
             project_name: variables.project_name.clone(),
             profiles: variables.profile.clone(),
-            environment,
+            environment: environment(),
             local: settings.context().is_ok_and(|context| is_this_machine(context.api_url())),
             ..ComposeOptions::default()
         };
@@ -54,7 +54,43 @@ impl ReadOptions {
                 ca: variables.ca.clone(),
                 plain_http: variables.plain_http,
             },
+            cluster: None,
         })
+    }
+
+    /// Like [`new`](Self::new), for sources that are sent to the cluster. A missing context is reported
+    /// then, after the mistakes in the files.
+    pub(crate) fn for_cluster(
+        settings: &Settings,
+        variables: &VariableArgs,
+    ) -> Result<Self, Error> {
+        Ok(Self { cluster: settings.client().ok(), ..Self::new(settings, variables)? })
+    }
+
+    /// Calls `read`, and again with the stored variables if it has found the name of a Compose project.
+    pub(super) async fn load(
+        &self,
+        compose: &ComposeOptions,
+        read: impl Fn(&ComposeOptions) -> Result<LoadedSources, smr_pack::Error>,
+    ) -> Result<LoadedSources, Error> {
+        let mut first =
+            read(&ComposeOptions { stops_at_name: self.cluster.is_some(), ..compose.clone() })?;
+        let Some((client, project)) = self.cluster.as_ref().zip(first.unread_project.take()) else {
+            return Ok(first);
+        };
+
+        // The audit log has each reading of values, so they are asked for only if there are any.
+        let stored = match client.variables(&project).await {
+            Ok(names) if names.items.is_empty() => StoredVariables::default(),
+            Ok(_) => {
+                let found = client.variable_values(&project).await?;
+                StoredVariables { project, version: found.version, values: found.pairs() }
+            }
+            // None can be stored while a node of 0.6 is a member.
+            Err(error) if error.code() == Some(Code::NotFound) => StoredVariables::default(),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(read(&ComposeOptions { stored, ..compose.clone() })?)
     }
 
     /// Refuses an empty name, which stands for the project in the file: in a script for previews, that is production.
@@ -70,6 +106,14 @@ impl ReadOptions {
         }
         Ok(())
     }
+}
+
+/// Returns the environment variables of this process that are text.
+pub(crate) fn environment() -> BTreeMap<String, String> {
+    let text = |(key, value): (std::ffi::OsString, std::ffi::OsString)| {
+        Some((key.into_string().ok()?, value.into_string().ok()?))
+    };
+    std::env::vars_os().filter_map(text).collect()
 }
 
 /// Returns whether a node URL has a loopback host.

@@ -35,6 +35,7 @@ const CHANGES: [&str; 9] = [
 pub(super) struct Facts {
     pub(super) now: Timestamp,
     pub(super) problems: Vec<Alert>,
+    pub(super) unreleased_variables: Vec<String>,
     pub(super) unnotified: Option<String>,
     pub(super) projects: Projects,
     pub(super) objects: Vec<Object>,
@@ -59,6 +60,9 @@ pub(super) struct Report {
     pub(super) without_backup: Vec<String>,
     /// The services whose replicas all run on one node, although another is ready.
     pub(super) on_one_node: Vec<String>,
+    /// The projects whose stored variables have changed since their last apply.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) unreleased_variables: Vec<String>,
     /// Which failures nobody would be notified of.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unnotified: Option<String>,
@@ -172,6 +176,10 @@ impl Report {
             nodes,
             without_backup: without_backup.into_iter().collect(),
             on_one_node: view.on_one_node(),
+            unreleased_variables: (facts.unreleased_variables.iter())
+                .filter(|group| project.is_none_or(|it| crate::selection::is_named(group, it)))
+                .cloned()
+                .collect(),
             unnotified: facts.unnotified.clone(),
             is_unknown,
         }
