@@ -93,6 +93,33 @@ fn a_viewer_reads_but_neither_writes_nor_sees_secrets() {
 }
 
 #[test]
+fn a_stored_variable_reaches_no_viewer_log_event_or_audit_entry() {
+    const MARKER: &str = "Qx7marker9Zp4kW2";
+    let Some(lab) = Lab::require_in_memory() else { return };
+    let (node, authority) = node_with_authority(&lab);
+    add_context(&node, "watcher", &authority, Role::Viewer, Timestamp::now());
+
+    let values = node.file("values.env", &format!("KEY={MARKER}\n")).unwrap();
+    let project = "name: shop\nservices: {web: {image: web, environment: {KEY: '${KEY}'}}}\n";
+    let project = node.file("compose.yaml", project).unwrap();
+    node.ok(&["var", "set", "shop", "--from-file", &values]).unwrap();
+    node.ok(&["apply", &project]).unwrap();
+    assert!(node.ok(&["get", "containers/shop/web"]).unwrap().contains(MARKER));
+
+    let viewed =
+        |command: &[&str]| node.ok(&[&["--context", "watcher"], command].concat()).unwrap();
+    for (text, expected) in [
+        (viewed(&["var", "ls", "shop", "-o", "json"]), "KEY"),
+        (viewed(&["get", "containers/shop/web"]), "KEY="),
+        (viewed(&["events", "--no-follow", "-o", "json"]), "KEY changed"),
+        (node.ok(&["audit", "-o", "json"]).unwrap(), "/projects/shop/variables/values"),
+    ] {
+        assert!(text.contains(expected) && !text.contains(MARKER), "{text}");
+    }
+    assert!(!node.log().contains(MARKER));
+}
+
+#[test]
 fn a_user_created_on_the_command_line_has_the_rights_of_its_role() {
     let Some(lab) = Lab::require_in_memory() else { return };
     let node = Node::start(&lab, "").unwrap();

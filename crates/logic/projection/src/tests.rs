@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use smr_keyspace::{COPIES, LINK_REPORTS, MEMBERS, NODES};
+use smr_keyspace::{COPIES, LINK_REPORTS, MEMBERS, NODES, VARIABLES};
 use smr_model::ReplicaKey;
 use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, Txn};
 
-use crate::{Digests, Error, Frame, Row, Source, Worker, Write, admit, row::bucket};
+use crate::{Catalog, Digests, Error, Frame, Row, Source, View, Worker, Write, admit, row::bucket};
 
 const WORKER: u64 = 7;
 
@@ -55,6 +55,30 @@ fn foreign_rows_leases_reads_and_comparisons_of_values_are_refused() {
     ] {
         assert!(matches!(admitted(txn.clone()), Err(Error::Refused(_))), "{txn:?}");
     }
+}
+
+/// Rows without values.
+struct Keys(Vec<String>);
+
+impl Source for Keys {
+    fn rows(&self, range: KeyRange) -> Result<Vec<KeyValue>, Error> {
+        let keys = self.0.iter().filter(|key| range.contains(key));
+        Ok(keys.map(|key| KeyValue { key: key.clone(), ..KeyValue::default() }).collect())
+    }
+
+    fn references(&self, _: &ReplicaKey, _: u64, _: u64) -> Result<BTreeSet<String>, Error> {
+        Ok(BTreeSet::new())
+    }
+}
+
+#[test]
+fn the_stored_variables_of_a_project_are_in_no_view() {
+    let source = Keys(vec![VARIABLES.path("shop"), LINK_REPORTS.path(WORKER + 1)]);
+    let catalog = Catalog::load(&source).unwrap();
+    let rows = View::new(WORKER, &catalog, &source).unwrap().rows(&catalog);
+
+    let keys: Vec<&String> = rows.iter().map(|row| &row.kv.key).collect();
+    assert_eq!(keys, [&source.0[1]]);
 }
 
 #[test]
