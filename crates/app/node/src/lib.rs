@@ -42,5 +42,6 @@ pub use data_dir::{
 };
 pub use init::run_as_init;
 pub use run::run;
+pub use smr_agent::{PAUSE_GUARD_ARGUMENT, guard_pause};
 pub use smr_upgrade::Trial;
 pub use uninstall::{Volumes, purge_network, uninstall};

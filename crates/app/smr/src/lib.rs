@@ -13,6 +13,9 @@ pub fn run(version: &'static str) -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|it| it == smr_copier::ARGUMENT) {
         return smr_copier::main(std::env::args().nth(2).as_deref());
     }
+    if std::env::args_os().nth(1).is_some_and(|it| it == smr_node::PAUSE_GUARD_ARGUMENT) {
+        return smr_node::guard_pause(&std::env::args().skip(2).collect::<Vec<_>>());
+    }
     smr_wire::set_program_version(version, option_env!("SMR_BUILD_COMMIT"));
     let starts_node = std::env::args_os().nth(1).is_some_and(|command| command == "start");
     if std::process::id() == 1 && starts_node {

@@ -215,6 +215,14 @@ impl Client {
         self.call(&endpoints::START_OPERATION, [], &(), request).await
     }
 
+    /// Starts a backup or a restore of a project, and returns its parts.
+    pub async fn start_project_operation(
+        &self,
+        request: &smr_wire::ProjectDataRequest,
+    ) -> Result<smr_wire::OperationList, Error> {
+        self.call(&endpoints::START_PROJECT_OPERATION, [], &(), request).await
+    }
+
     /// Fails over to a copy of volumes, or deletes one.
     pub async fn change_copy(
         &self,

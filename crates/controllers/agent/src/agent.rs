@@ -179,6 +179,7 @@ impl Agent {
             controller: control_loop.controller_handle(),
             logs,
             locks: crate::data::ReplicaLocks::default(),
+            check_lock: tokio::sync::Mutex::default(),
             copies: crate::copies::Copies::open(copies),
         });
         // Before the first plan, which would otherwise start a replica on a copy.

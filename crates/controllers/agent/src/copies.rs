@@ -48,6 +48,8 @@ pub struct CopyOptions {
     pub fences: Option<PathBuf>,
     /// The transport to other nodes.
     pub transport: Option<Arc<dyn CopyTransport>>,
+    /// The address of Docker, for the process that ends a pause if this one is killed.
+    pub docker_host: Option<String>,
 }
 
 /// This node's part in copies.
@@ -55,6 +57,7 @@ pub(crate) struct Copies {
     transport: Option<Arc<dyn CopyTransport>>,
     fences: Mutex<Fences>,
     fence_directory: Option<PathBuf>,
+    pub(crate) docker_host: Option<String>,
     /// Lets one request or task at a time create or remove a receiver's container.
     pub(crate) locks: ReplicaLocks,
     /// Held while the copier's image is loaded.
@@ -66,13 +69,14 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    pub(crate) fn open(CopyOptions { fences, transport }: CopyOptions) -> Self {
+    pub(crate) fn open(CopyOptions { fences, transport, docker_host }: CopyOptions) -> Self {
         Self {
             transport,
             fences: Mutex::new(Fences::new(
                 fences.as_deref().map(fences::read_all).unwrap_or_default(),
             )),
             fence_directory: fences,
+            docker_host,
             locks: ReplicaLocks::default(),
             image_lock: tokio::sync::Mutex::default(),
             with_state: Mutex::default(),

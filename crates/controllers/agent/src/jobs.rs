@@ -47,6 +47,8 @@ pub(crate) struct Jobs {
     pub(crate) logs: PastLogs,
     pub(crate) runner: crate::one_offs::Runner,
     pub(crate) locks: crate::data::ReplicaLocks,
+    /// Held during a check. Each needs free space, and counts on having it alone.
+    pub(crate) check_lock: tokio::sync::Mutex<()>,
     pub(crate) copies: crate::copies::Copies,
 }
 

@@ -34,6 +34,7 @@ mod monitor;
 mod network;
 mod one_offs;
 mod past_logs;
+mod pause_guard;
 mod probes;
 mod published_ports;
 mod records;
@@ -64,6 +65,7 @@ pub use network::{
 };
 pub use one_offs::OneOffs;
 pub use past_logs::{LogLimits, PastLogs};
+pub use pause_guard::{PAUSE_GUARD_ARGUMENT, guard_pause};
 pub use published_ports::HostPorts;
 pub use replica_streams::LocalReplicas;
 pub use volume_seeds::VolumeSeeds;

@@ -5,6 +5,7 @@ pub(crate) mod moves;
 pub(crate) mod owners;
 pub(crate) mod project_moves;
 mod target;
+pub(crate) mod project_backups;
 
 use jiff::Timestamp;
 use smr_cli_runtime::{

@@ -106,6 +106,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::CHANGE_JOB, jobs::change),
         bind(&endpoints::LIST_OPERATIONS, jobs::operations),
         bind(&endpoints::START_OPERATION, jobs::start_operation),
+        bind(&endpoints::START_PROJECT_OPERATION, jobs::start_project_operation),
         bind(&endpoints::CHANGE_COPY, volumes::change_copy),
         bind(&endpoints::GET_ROLLOUT, placement::rollout),
         bind(&endpoints::CHANGE_ROLLOUT, placement::change_rollout),

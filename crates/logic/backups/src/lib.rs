@@ -12,6 +12,7 @@ mod dump_digest;
 mod listing;
 mod output;
 mod patterns;
+mod project;
 mod repository;
 mod staging;
 #[cfg(test)]
@@ -23,6 +24,7 @@ pub use coverage::Coverage;
 pub use dump_digest::DumpDigest;
 pub use listing::{ListedSnapshot, Listing, choose};
 pub use output::{Line, Status};
+pub use project::{BackupPart, Consistency, ProjectBackup, ProjectListing};
 pub use repository::{
     CACHE, DUMP, Exit, Repository, SETUP, Series, SnapshotKind, VERIFY, data_path,
 };

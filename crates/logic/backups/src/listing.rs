@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde::Deserialize;
-use smr_model::{BackupSeries, LocatedVolume, Snapshot, spec::BackupMode};
+use smr_model::{BackupSeries, LocatedVolume, ProjectPart, Snapshot, spec::BackupMode};
 
 use crate::{DUMP, Series, data_path};
 
 pub(crate) const COMPLETE: &str = "complete";
 pub(crate) const DOUBTED: &str = "doubted";
+pub(crate) const PROJECT: &str = "project";
 pub(crate) const PARTIAL: &str = "partial";
 pub(crate) const BEFORE_RESTORE: &str = "before-restore";
 
@@ -52,6 +53,7 @@ impl ListedSnapshot {
         let short =
             |text: &str, limit| text.chars().filter(char::is_ascii_graphic).take(limit).collect();
         let mode = serde_json::from_value(self.tag_value("mode").into());
+        let moment = Some(self.tag_value("moment")).filter(|name| ProjectPart::is_name(name));
         Snapshot {
             id: short(&self.id, 8),
             time: self.time,
@@ -62,6 +64,8 @@ impl ListedSnapshot {
             before_restore: self.has_tag(BEFORE_RESTORE),
             doubted: self.has_tag(DOUBTED),
             foreign: false,
+            moment: moment.unwrap_or_default().to_owned(),
+            with: short(self.tag_value("with"), 4000),
             bytes: self.summary.total_bytes_processed,
         }
     }
@@ -123,6 +127,11 @@ impl Listing {
     /// Returns the latest backup of a series.
     pub fn latest<'a>(&'a self, series: &'a Series) -> Option<&'a ListedSnapshot> {
         self.tagged(series, COMPLETE).next_back()
+    }
+
+    /// Returns whether a series has a part of a project's backup.
+    pub fn has_project_parts(&self, series: &Series) -> bool {
+        self.tagged(series, PROJECT).next().is_some()
     }
 
     /// Returns the time of a backup that the repository has lost, as when a share is not mounted. Retention

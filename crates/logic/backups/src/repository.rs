@@ -2,9 +2,12 @@
 
 use std::fmt::Write as _;
 
-use smr_model::spec::{BackupMode, BackupTargetSpec, Keep};
+use smr_model::{
+    ProjectPart,
+    spec::{BackupMode, BackupTargetSpec, Keep},
+};
 
-use crate::listing::{BEFORE_RESTORE, COMPLETE, DOUBTED, PARTIAL};
+use crate::listing::{BEFORE_RESTORE, COMPLETE, DOUBTED, PARTIAL, PROJECT};
 
 /// The helper's directory for restic's cache and temporary files.
 pub const CACHE: &str = "/cache";
@@ -114,6 +117,11 @@ fn words(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
 }
 
+/// Returns the tags by which the snapshots of a project's services find each other, after a comma.
+fn part_tags(part: Option<&ProjectPart>) -> String {
+    part.map(|it| format!(",{PROJECT},moment={},with={}", it.name, it.with)).unwrap_or_default()
+}
+
 impl Series {
     /// Returns the arguments for a snapshot with the tag `partial`. Files that look the same as in
     /// `parent` are not read.
@@ -132,15 +140,21 @@ impl Series {
 
     /// Returns the arguments for a snapshot of the files that a restore replaces. It gets its tag at once,
     /// because a change of tags waits for the locks of all other hosts.
-    pub fn before_restore_arguments(&self) -> Vec<String> {
+    pub fn before_restore_arguments(&self, part: Option<&ProjectPart>) -> Vec<String> {
         let Self { replica, origin } = self;
+        let part = part_tags(part);
         words(&format!(
-            "backup --json --host {replica} --tag {BEFORE_RESTORE},origin={origin},mode=stop --force"
+            "backup --json --host {replica} --tag {BEFORE_RESTORE},origin={origin},mode=stop{part} --force"
         ))
     }
 
     /// Returns the arguments that give a `partial` snapshot its final tags. `image` has written the data.
-    pub fn tag_arguments(id: &str, kind: SnapshotKind, image: &str) -> Vec<String> {
+    pub fn tag_arguments(
+        id: &str,
+        kind: SnapshotKind,
+        image: &str,
+        part: Option<&ProjectPart>,
+    ) -> Vec<String> {
         let tags = match kind {
             SnapshotKind::Backup => COMPLETE,
             SnapshotKind::Doubted => &format!("{COMPLETE},{DOUBTED}"),
@@ -150,19 +164,30 @@ impl Series {
         let is_plain = image.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',');
         let image = if is_plain { image } else { "" };
 
-        words(&format!("tag --add {tags},image={image} --remove {PARTIAL} {id}"))
+        let part = part_tags(part);
+        words(&format!("tag --add {tags},image={image}{part} --remove {PARTIAL} {id}"))
     }
 
-    /// Returns the arguments that remove the backups beyond `keep`, unless all are kept.
-    pub fn forget_arguments(&self, keep: Keep) -> Option<Vec<String>> {
+    /// Returns the arguments of the calls that remove the backups beyond `keep`; none if all are kept.
+    ///
+    /// A backup of one service must not expire its part of the project's backup of that day. So with
+    /// `has_parts`, the first call spares the parts, and the second counts only them.
+    pub fn forget_arguments(&self, keep: Keep, has_parts: bool) -> Vec<Vec<String>> {
         let Self { replica, origin } = self;
         let Keep { last, hourly, daily, weekly, monthly, yearly } = keep;
-        (keep != Keep::default()).then(|| {
+        let forget = |rest: &str| {
             words(&format!(
-                "forget --host {replica} --tag {COMPLETE},origin={origin} --group-by host --keep-last {last} \
-                --keep-hourly {hourly} --keep-daily {daily} --keep-weekly {weekly} --keep-monthly {monthly} \
-                --keep-yearly {yearly}"
+                "forget --host {replica} --group-by host --keep-last {last} --keep-hourly {hourly} \
+                --keep-daily {daily} --keep-weekly {weekly} --keep-monthly {monthly} \
+                --keep-yearly {yearly} --tag {COMPLETE},origin={origin}{rest}"
             ))
-        })
+        };
+        if keep == Keep::default() {
+            Vec::new()
+        } else if has_parts {
+            vec![forget(&format!(" --keep-tag {PROJECT}")), forget(&format!(",{PROJECT}"))]
+        } else {
+            vec![forget("")]
+        }
     }
 }

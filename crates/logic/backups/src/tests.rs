@@ -120,11 +120,29 @@ fn a_doubted_snapshot_is_restored_only_by_its_id() {
 
 #[test]
 fn a_snapshot_names_the_image_that_wrote_its_data() {
-    let tags = |image| Series::tag_arguments("1", crate::SnapshotKind::Backup, image).remove(2);
+    let tags =
+        |image| Series::tag_arguments("1", crate::SnapshotKind::Backup, image, None).remove(2);
     assert_eq!(tags("a,doubted --remove"), "complete,image=");
 
     let views = listing(&[&tags("postgres:15").replace(',', " "), "complete"]).views();
     assert_eq!([&views[0].image, &views[1].image], ["postgres:15", ""]);
+}
+
+#[test]
+fn the_parts_of_a_project_carry_its_name_and_expire_only_among_themselves() {
+    let (name, with) = ("20270104T031200Z".to_owned(), "app+db".to_owned());
+    let part = smr_model::ProjectPart { name, with, ..Default::default() };
+    let tags = Series::tag_arguments("1", crate::SnapshotKind::Backup, "", Some(&part)).remove(2);
+    let all = listing(&[&format!("origin=a {}", tags.replace(',', " "))]);
+    let view = all.views().remove(0);
+    assert_eq!((view.moment, view.with), (part.name, part.with));
+
+    let series = Series { replica: "db-1".into(), origin: "a".into() };
+    let keep = smr_model::spec::Keep { daily: 7, ..Default::default() };
+    let calls = series.forget_arguments(keep, all.has_project_parts(&series));
+    assert!(calls[0].join(" ").ends_with("--tag complete,origin=a --keep-tag project"));
+    assert!(calls[1].join(" ").ends_with("--tag complete,origin=a,project"));
+    assert!(series.forget_arguments(Default::default(), true).is_empty());
 }
 
 #[test]

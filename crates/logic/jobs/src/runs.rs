@@ -124,7 +124,8 @@ impl<'a> Runs<'a> {
         let schedule = self.job.schedule;
         let mut ended = Vec::new();
         let mut wake_at = state.next;
-        let is_in_progress = |run: &JobRun| run.progress.state.is_active() && !run.held;
+        let is_in_progress =
+            |run: &JobRun| run.progress.state.is_active() && !run.held && !run.has_had_its_turn();
         // The replicas of a service are not all paused at once, and they share a repository.
         let takes_turns = self.job.is_stranded.is_some();
         let mut is_taken = takes_turns && self.all.values().flatten().any(is_in_progress);

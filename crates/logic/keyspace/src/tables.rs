@@ -101,6 +101,11 @@ tables! {
         writers: &[Leader, User, AnyNode], worker: Own, encrypted: &[],
         removed_with: Some(Kind::Containers),
     }
+    /// By group, the restore that keeps a project's containers stopped.
+    PROJECT_RESTORES[Text]: smr_model::ProjectRestore = "/smr/replica-restore/" {
+        writers: &[Leader], worker: Own, encrypted: &[],
+        removed_with: None,
+    }
     /// Uids by name of the objects that must be removed before this one writes to their volume. One of
     /// another group is `GROUP/NAME`.
     HOLDS[Service]: BTreeMap<String, String> = "/smr/replica-hold/" {

@@ -6,6 +6,9 @@ mod failover;
 mod identity;
 mod local_evidence;
 mod moves;
+mod project_backups;
+mod project_parts;
+mod project_restores;
 mod recovery;
 mod restores;
 mod schedules;
@@ -23,6 +26,7 @@ use smr_model::{JobKey, Kind, ObjectKey, ReplicaKey, Spec};
 pub use self::{
     local_evidence::{Decision, LocalEvidence, StartedContainer},
     moves::CheckedMove,
+    project_restores::ProjectRestoreRequest,
     recovery::DataReport,
     restores::SnapshotRequest,
 };
@@ -41,6 +45,8 @@ pub enum Duty {
     KeepStandby(ReplicaKey),
     /// Creates, ends and forgets the runs of a job.
     Schedule(JobKey),
+    /// Lets the parts of a backup or a restore of the project with this group pass each stage together.
+    Coordinate(String),
     /// Starts the next move from a node that is drained with `--move-volumes`.
     EmptyNode(u64),
 }
@@ -51,10 +57,10 @@ impl Plan<'_> {
         let stored = self.records.range(SCHEDULES.of_service(group, name).query().keys_only())?;
         let mut jobs: BTreeSet<String> =
             SCHEDULES.keys(&stored).into_iter().map(|(_, job)| job).collect();
-        let object = self.object(&ObjectKey::new(Kind::Containers, group, name))?;
-        if let Some(Spec::Containers(spec, _)) = object.map(|it| it.definition.spec) {
+        let key = ObjectKey::new(Kind::Containers, group, name);
+        if let Some(Spec::Containers(spec, _)) = self.object(&key)?.map(|it| it.definition.spec) {
             jobs.extend(
-                smr_jobs::schedules(name, &spec).into_iter().map(|(job, _)| job.to_owned()),
+                smr_jobs::schedules(&key, &spec).into_iter().map(|(job, _)| job.to_owned()),
             );
         }
         let located = self.records.range(LOCATIONS.of_service(group, name).query())?;
@@ -88,7 +94,11 @@ impl Plan<'_> {
             .flat_map(|replica| [Duty::SettleCopy(replica.clone()), Duty::KeepStandby(replica)]);
         let schedule =
             |job| Duty::Schedule(JobKey { group: group.to_owned(), name: name.to_owned(), job });
-        Ok(tracking.into_iter().chain(copy_duties).chain(jobs.into_iter().map(schedule)).collect())
+        // Services may be paused until this is done, so it comes first.
+        let coordinate =
+            self.needs_coordination(group, name)?.then(|| Duty::Coordinate(group.to_owned()));
+        let duties = coordinate.into_iter().chain(tracking).chain(copy_duties);
+        Ok(duties.chain(jobs.into_iter().map(schedule)).collect())
     }
 
     /// Lists the duties for a node that is drained with `--move-volumes`, in their order.
@@ -107,6 +117,7 @@ impl Plan<'_> {
             Duty::SettleCopy(replica) => self.settle_copy(replica).map(|()| None),
             Duty::KeepStandby(replica) => self.keep_standby(replica),
             Duty::Schedule(job) => self.schedule(job),
+            Duty::Coordinate(group) => self.coordinate(group),
             Duty::EmptyNode(node) => self.empty_node(*node).map(|()| None),
         }
     }

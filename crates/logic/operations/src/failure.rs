@@ -146,6 +146,12 @@ pub enum Failure {
     BackupPauseTooLong(Duration),
     /// The snapshot with this id is complete, and a later step has failed.
     AfterSnapshot(String, Box<Self>),
+    /// The leader has ended the project's backup or restore, for this reason.
+    OtherPart(String),
+    /// The other parts of the project's backup were not ready within this time.
+    PartsLate(Duration),
+    /// The snapshot is an ordinary one, and no part of the project's backup.
+    NotOneMoment(Box<Self>),
     /// Old snapshots could not be removed.
     Retention(Box<Self>),
     /// The repository lacks this snapshot.
@@ -303,6 +309,13 @@ impl Failure {
             }
             Self::AfterSnapshot(id, cause) => {
                 format!("snapshot {id} is complete, but {}", cause.describe(mask))
+            }
+            Self::OtherPart(why) => why.clone(),
+            Self::PartsLate(limit) => {
+                format!("the project's other services kept it waiting for more than {} s; if that was a pause or a stop, raise `maxPause`", limit.as_secs())
+            }
+            Self::NotOneMoment(cause) => {
+                format!("the project has no backup of one moment: {}", cause.describe(mask))
             }
             Self::Retention(cause) => {
                 format!("old ones were not removed: {}", cause.describe(mask))

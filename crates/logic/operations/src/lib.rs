@@ -1,4 +1,4 @@
-//! Moves, standbys and restores, and the runs that they are stored as.
+//! Moves, standbys, backups and restores, and the runs that they are stored as.
 //!
 //! A [`Plan`] reads the keyspace and collects one transaction. With it, `cluster/` decides for users
 //! and the leader, and `node/` for the node that does the work. That node steps through a [`Machine`].
@@ -25,13 +25,14 @@ mod tests;
 
 pub use crate::{
     cluster::{
-        CheckedMove, DataReport, Decision, Duty, LocalEvidence, SnapshotRequest, StartedContainer,
+        CheckedMove, DataReport, Decision, Duty, LocalEvidence, ProjectRestoreRequest,
+        SnapshotRequest, StartedContainer,
     },
     failure::{Failure, Quote},
     machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},
     node::{
-        Destination, Fence, Fences, Move, NOT_STARTED, Opening, PassRequest, Restore,
-        RestoreCommand, Review, RunResult, StandbyUpdate, StartVerdict,
+        BackupCommand, Destination, Fence, Fences, Move, NOT_STARTED, Opening, PassRequest,
+        Restore, RestoreCommand, Review, RunResult, StandbyUpdate, StartVerdict, VolumeBackup,
     },
     plan::{Changes, Plan, PlanError, Records, StoredObject},
     problems::DataProblem,

@@ -1,5 +1,6 @@
 //! The decisions of the source node and the receiving node in a data operation.
 
+mod backup;
 mod contents;
 mod fences;
 mod moves;
@@ -12,6 +13,7 @@ mod series;
 mod standby;
 
 pub use self::{
+    backup::{BackupCommand, VolumeBackup},
     contents::StartVerdict,
     fences::{Fence, Fences, Review},
     moves::Move,

@@ -1,7 +1,7 @@
 //! Tells users what has happened to their data, what is left of it, and the command for each way out.
 
 use jiff::Timestamp;
-use smr_keyspace::{LOCATIONS, MEMBERS, VOLUME_DATA};
+use smr_keyspace::{LOCATIONS, MEMBERS, PROJECT_RESTORES, VOLUME_DATA};
 use smr_model::{
     Absence, CopyState, LocatedVolume, Reason, ReasonCode, ReplicaKey, Task, VolumeData,
     docker_names::is_container_key, shell_word,
@@ -284,9 +284,22 @@ impl Plan<'_> {
         let restores =
             self.runs_of(replica)?.into_iter().filter(|it| matches!(it.task, Task::Restore { .. }));
         let last = restores.max_by_key(|it| it.key.number).filter(|it| !it.is_active());
-        let Some(Task::Restore { from, snapshot, .. }) = last.map(|it| it.task) else {
+        let Some((Task::Restore { from, snapshot, .. }, part)) =
+            last.map(|it| (it.task, it.run.part))
+        else {
             return Ok(None);
         };
+        if let Some(part) = part {
+            let source = from.split_once('/').map(|(group, _)| format!(" --from {group}"));
+            let restore = format!("smrctl volume restore {}", replica.group);
+            let repeat =
+                format!("`{restore}{} --snapshot {}`", source.unwrap_or_default(), part.restores);
+            let stop = self.read(&PROJECT_RESTORES.key(&replica.group))?;
+            let back = stop.filter(|it| !it.saved.is_empty()).map(|it| {
+                format!(". To return to the previous data: `{restore} --snapshot {}`", it.saved)
+            });
+            return Ok(Some(format!("To repeat it: {repeat}{}", back.unwrap_or_default())));
+        }
         let from = if from.is_empty() { from } else { format!(" --from {}", shell_word(&from)) };
         let name = format!("{}/{}", replica.group, replica.generated_name());
         Ok(Some(format!(

@@ -86,6 +86,11 @@ impl StoredRun {
         self.run.progress.state == JobRunState::Running
     }
 
+    /// Returns whether it is a part of a project's backup or restore that the leader has yet to decide on.
+    pub(crate) fn is_open_part(&self) -> bool {
+        self.run.part.as_ref().is_some_and(|part| part.is_open())
+    }
+
     pub(crate) fn operation_id(&self) -> String {
         let RunKey { replica: ReplicaKey { group, name, .. }, number, job } = self.key.clone();
         JobKey { group, name, job }.operation_id(number)

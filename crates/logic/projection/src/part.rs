@@ -6,7 +6,8 @@ use std::{
 };
 
 use smr_keyspace::{
-    COPIES, HISTORY, HOLDS, JOB_RUNS, KEPT_FILES, LOCATIONS, OBJECTS, RESTARTS, RUNS,
+    COPIES, HISTORY, HOLDS, JOB_RUNS, KEPT_FILES, LOCATIONS, OBJECTS, PROJECT_RESTORES, RESTARTS,
+    RUNS,
 };
 use smr_model::{Kind, ReplicaKey, ServiceKey};
 use smr_state::KeyRange;
@@ -88,6 +89,8 @@ impl Part {
             RESTARTS.of_service(group, name).range(),
             RUNS.of_service(group, name).range(),
         ];
+        part.inputs.insert(PROJECT_RESTORES.path(group));
+        ranges.push(PROJECT_RESTORES.key(group).range());
         ranges.extend(is_assigned.then(|| KEPT_FILES.under((group, name)).range()));
         for &(index, generation) in &claim.assigned {
             let replica = ReplicaKey::new(group, name, index);

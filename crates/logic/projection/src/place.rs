@@ -5,8 +5,8 @@ use std::sync::Arc;
 use smr_keyspace::{
     ASSIGNMENTS, AUTHORITIES, COPIES, EVENTS, HISTORY, HOLDS, IMAGES, INSTANCES, INVENTORIES,
     JOB_RUNS, KEPT_FILES, KEY_REQUESTS, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, PROJECT_NAMES,
-    PROJECTS, PULLED_IMAGES, RESTARTS, RUNS, Raw, SERVICE_ADDRESSES, SITES, STATUSES, STOPS,
-    TROUBLES, TRUST, Table, VOLUME_DATA, VOLUME_REMOVALS, VOLUMES, WorkerView, service_of,
+    PROJECT_RESTORES, PROJECTS, PULLED_IMAGES, RESTARTS, RUNS, Raw, SERVICE_ADDRESSES, SITES,
+    STATUSES, STOPS, TROUBLES, TRUST, Table, VOLUME_DATA, VOLUME_REMOVALS, VOLUMES, WorkerView, service_of,
     table_of,
 };
 use smr_model::{Kind, ObjectKey, ReplicaKey, ServiceKey};
@@ -93,6 +93,7 @@ impl Place {
             node: EVENTS.parse(key).map(|(node, _)| node).or_else(node),
             referred_as: (IMAGES.contains(key)
                 || PULLED_IMAGES.contains(key)
+                || PROJECT_RESTORES.contains(key)
                 || PROJECTS.contains(key)
                 || PROJECT_NAMES.contains(key))
             .then(|| key.to_owned()),

@@ -45,6 +45,8 @@ pub enum ContainerKind {
 pub enum Cause {
     /// A restore has begun to replace this replica's volume with this name.
     IncompleteRestore(ReplicaKey, String),
+    /// The project is being restored, or a restore has left a mixture of restored and present data.
+    ProjectRestore,
     /// An operation needs the writers stopped.
     OperationStops,
     /// An operation pauses the writers.
@@ -138,7 +140,8 @@ fn effect(cause: &Cause, kind: ContainerKind, is_own: bool) -> Access {
         (Cause::OperationStops | Cause::OperationPauses, Reader | Restorer) if is_own => {
             Access::Allowed
         }
-        (Cause::IncompleteRestore(..), Restorer) => Access::Allowed,
+        (Cause::IncompleteRestore(..) | Cause::ProjectRestore, Restorer) => Access::Allowed,
+        (Cause::ProjectRestore, _) => Access::MustStop(cause.clone()),
         // These are about the volumes of the new definition.
         (Cause::DataElsewhere(_) | Cause::OtherWriter(_), Outdated) => Access::Allowed,
         // Backups must continue until a user has decided between two writers.
@@ -194,6 +197,10 @@ impl Cause {
                     replica.group,
                     replica.generated_name()
                 ),
+            ),
+            Self::ProjectRestore => Reason::new(
+                ReasonCode::DataBusy,
+                "the restore of its project is not complete; see `smrctl operation ls`",
             ),
             Self::OperationStops | Self::OperationPauses => Reason::new(
                 ReasonCode::DataBusy,
@@ -271,6 +278,7 @@ mod tests {
         };
         for (cause, owner, expected) in [
             (Cause::IncompleteRestore(key("db"), String::new()), "db", "stop stop stop stop run"),
+            (Cause::ProjectRestore, "other", "stop stop stop stop run"),
             (Cause::OperationStops, "db", "stop stop stop run run"),
             (Cause::OperationStops, "other", "stop stop stop wait stop"),
             (Cause::OperationPauses, "db", "wait wait wait run run"),

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use smr_keyspace::{
-    ASSIGNMENTS, Change, HEALTH, HOLDS, LOCATIONS, MEMBERS, NODES, OBJECTS, RESTARTS, RUNS, Row,
-    STATUSES, STOPS, spanning,
+    ASSIGNMENTS, Change, HEALTH, HOLDS, LOCATIONS, MEMBERS, NODES, OBJECTS, PROJECT_RESTORES,
+    RESTARTS, RUNS, Row, STATUSES, STOPS, spanning,
 };
 use smr_model::{Assignment, EngineState, Health, ReplicaKey, ReplicaState, ReplicaVolumes};
 use smr_reconcile::{OtherNode, RemoteStatus, has_container};
@@ -68,10 +68,11 @@ pub(crate) enum Effect {
 }
 
 /// The key prefixes that the controller needs.
-pub const PREFIXES: [&str; 11] = [
+pub const PREFIXES: [&str; 12] = [
     HOLDS.prefix(),
     OBJECTS.prefix(),
     STOPS.prefix(),
+    PROJECT_RESTORES.prefix(),
     RESTARTS.prefix(),
     RUNS.prefix(),
     ASSIGNMENTS.prefix(),

@@ -6,7 +6,7 @@ use std::{
 };
 
 use jiff::Timestamp;
-use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STOPS};
+use smr_keyspace::{Change, HOLDS, OBJECTS, PROJECT_RESTORES, RESTARTS, RUNS, STOPS};
 use smr_model::{
     Definition, Event, Kind, Mask, ObjectKey, REGISTRIES_GROUP, ReasonCode, ReplicaKey,
     ReplicaState, ReplicaStatus,
@@ -197,6 +197,11 @@ impl<R: Records> Controller<R> {
                 let object = service.object();
                 self.dirty.extend(self.state.affected_by(&object));
                 row.update(&mut self.state.stops, object);
+            } else if let Some((group, row)) = change.row(&PROJECT_RESTORES) {
+                self.changed_revision = revision;
+                self.dirty
+                    .extend(self.state.entries.keys().filter(|it| it.group == group).cloned());
+                row.update(&mut self.state.project_restores, group);
             } else if let Some((service, row)) = change.row(&HOLDS) {
                 self.changed_revision = revision;
                 let object = service.object();

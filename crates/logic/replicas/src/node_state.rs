@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_keyspace::{Change, HOLDS, OBJECTS, RESTARTS, RUNS, STATUSES, STOPS};
+use smr_keyspace::{Change, HOLDS, OBJECTS, PROJECT_RESTORES, RESTARTS, RUNS, STATUSES, STOPS};
 use smr_model::{
-    Definition, Kind, LocatedVolume, ObjectKey, ReplicaKey, ReplicaState, ReplicaStatus, Spec,
-    StartState, StoppedReplicas,
+    Definition, Kind, LocatedVolume, ObjectKey, ProjectRestore, ReplicaKey, ReplicaState,
+    ReplicaStatus, Spec, StartState, StoppedReplicas,
 };
 use smr_reconcile::{DependencyState, Hold, NodeFacts, Objects, Peer, Peers, RemoteStatus, is_job};
 use smr_state::KeyValue;
@@ -31,6 +31,8 @@ pub(crate) struct NodeState<R: Records> {
     pub(crate) runs: BTreeMap<ReplicaKey, StartState>,
     /// Stopped replicas, by object.
     pub(crate) stops: BTreeMap<ObjectKey, StoppedReplicas>,
+    /// The restores that keep projects stopped, by group.
+    pub(crate) project_restores: BTreeMap<String, ProjectRestore>,
     /// The writers that objects wait for.
     pub(crate) holds: BTreeMap<ObjectKey, Hold>,
     /// Replicas that wait for another writer of their volumes.
@@ -115,6 +117,7 @@ impl<R: Records> NodeState<R> {
             restarts: BTreeMap::new(),
             runs: BTreeMap::new(),
             stops: BTreeMap::new(),
+            project_restores: BTreeMap::new(),
             holds: BTreeMap::new(),
             waiting_for_writers: BTreeSet::new(),
             restrictions: Default::default(),
@@ -152,6 +155,7 @@ impl<R: Records> NodeState<R> {
         self.restarts.clear();
         self.runs.clear();
         self.stops.clear();
+        self.project_restores.clear();
         self.holds.clear();
         self.previous_generations.clear();
         self.dependency_states.clear();
@@ -169,6 +173,8 @@ impl<R: Records> NodeState<R> {
                 row.update(&mut self.runs, replica);
             } else if let Some((service, row)) = change.row(&STOPS) {
                 row.update(&mut self.stops, service.object());
+            } else if let Some((group, row)) = change.row(&PROJECT_RESTORES) {
+                row.update(&mut self.project_restores, group);
             } else if let Some((service, row)) = change.row(&HOLDS) {
                 row.update(&mut self.holds, service.object());
             } else {

@@ -104,6 +104,7 @@ impl<R: Records> NodeState<R> {
             Quorum::Lost => Some(Cause::QuorumLost),
         };
         let causes = [
+            self.project_restores.contains_key(&key.group).then_some(Cause::ProjectRestore),
             quorum.filter(|_| self.sole_writers.contains(key)),
             self.has_left(key).then_some(Cause::ReplicaLeft),
             self.competing_writer(key).map(Cause::OtherWriter),

@@ -136,7 +136,7 @@ pub use run::{
 };
 pub use schedule::{
     Copied, CopiedVolume, DataJob, DataTask, JobKey, JobProgress, JobRun, JobRunState, JobState,
-    MoveTask, OWN_JOB, RestoreMode, Snapshot, Task,
+    MoveTask, OWN_JOB, PartStage, ProjectPart, ProjectRestore, RestoreMode, Snapshot, Task,
 };
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};

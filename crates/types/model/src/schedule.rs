@@ -8,12 +8,14 @@
 mod backup;
 mod operation;
 pub(crate) mod pipes;
+mod project;
 mod run;
 mod spec;
 mod standby;
 
 pub use backup::{Backup, BackupCheck, BackupMode, BackupTargetSpec, Keep, Mistake};
 pub use operation::{DataJob, DataTask, RestoreMode, Snapshot, Task};
+pub use project::{PartStage, ProjectPart, ProjectRestore};
 pub use run::{JobKey, JobProgress, JobRun, JobRunState, JobState, OWN_JOB};
 pub use spec::{Calendar, CalendarError, Job, JobPlace, Missed, Overlap, Schedule};
 pub use standby::{Copied, CopiedVolume, MoveTask, Standby};

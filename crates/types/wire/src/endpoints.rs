@@ -421,6 +421,11 @@ endpoints! {
         access: Operator, stale: false, timeout: true,
         query: (), body: Json<DataRequest>, response: Json<OperationView>;
 
+    /// Back up or restore the services of a project together.
+    START_PROJECT_OPERATION: Post "/api/v1/project-operations",
+        access: Operator, stale: false, timeout: true,
+        query: (), body: Json<ProjectDataRequest>, response: Json<OperationList>;
+
     /// Fail over to a copy of volumes, or delete one.
     CHANGE_COPY: Post "/api/v1/copies",
         access: Operator, stale: false, timeout: true,

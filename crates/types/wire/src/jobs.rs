@@ -96,6 +96,8 @@ pub enum DataAction {
     Snapshots,
     /// Restore one.
     Restore,
+    /// Try to restore one, without touching what runs.
+    Check,
     /// Move it to `node`.
     Move,
     /// Check that move, and estimate its stop.
@@ -114,7 +116,7 @@ pub struct DataRequest {
     pub name: String,
     /// Index of the replica.
     pub index: u32,
-    /// Id of the snapshot to restore.
+    /// Id of the snapshot to restore or check.
     pub snapshot: String,
     /// Name or id of the node; the replica's own when empty.
     pub node: String,
@@ -133,6 +135,49 @@ pub struct DataRequest {
     pub max_stop: u32,
     /// Only check the request.
     pub dry_run: bool,
+}
+
+/// A request to back up or restore the services of a project together.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct ProjectDataRequest {
+    /// Group of the project.
+    pub group: String,
+    /// What to restore. Without it, the project is backed up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<ProjectRestoreParts>,
+    /// Only check the request.
+    pub dry_run: bool,
+}
+
+/// The snapshots that a project is restored from.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub struct ProjectRestoreParts {
+    /// The `moment` of the snapshots, or `latest`. Messages name it.
+    pub name: String,
+    /// One for each replica to restore; at most 50.
+    pub parts: Vec<PartSnapshot>,
+    /// Group of another project with the same services and target, whose snapshots are read.
+    pub from: String,
+    /// Name or id of the node for the parts whose own is down; the scheduler's choice when empty.
+    pub node: String,
+    /// Replace the present data without making snapshots of it.
+    pub no_save: bool,
+    /// Load dumps into empty volumes, and restore files even if they may not fit.
+    pub fresh: bool,
+}
+
+/// The snapshot for one replica of a project.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct PartSnapshot {
+    /// Name of the object.
+    pub name: String,
+    /// Index of the replica.
+    pub index: u32,
+    /// Id of the snapshot.
+    pub snapshot: String,
 }
 
 /// The backups of a volume's replica.

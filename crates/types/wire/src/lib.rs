@@ -77,7 +77,7 @@ pub use images::{
 };
 pub use jobs::{
     BackupState, DataAction, DataRequest, JobAction, JobHistory, JobList, JobRequest, JobResponse,
-    JobView, OperationList, OperationView,
+    JobView, OperationList, OperationView, PartSnapshot, ProjectDataRequest, ProjectRestoreParts,
 };
 pub use log_cursor::LogCursor;
 pub use network::{

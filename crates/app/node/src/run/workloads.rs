@@ -89,6 +89,7 @@ impl Workloads {
             disk: disk.clone(),
             copies: smr_agent::CopyOptions {
                 fences: Some(config.data.dir.join("fences")),
+                docker_host: Some(config.docker.host.clone()),
                 transport: Some(Arc::new(PeerCopies {
                     control: control.clone(),
                     peers: peer_network.peers.clone(),

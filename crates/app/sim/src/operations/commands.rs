@@ -261,7 +261,7 @@ impl World {
                 node.files.volume[1] = node.files.volume[0];
                 self.ledger.restored(node.id, node.files.volume[0]);
             }
-            // These change no volume, or belong to dumps.
+            // These change no volume, or belong to dumps or to projects.
             RestoreCommand::CheckWritable
             | RestoreCommand::Verify
             | RestoreCommand::SaveFiles
@@ -270,7 +270,8 @@ impl World {
             | RestoreCommand::Download
             | RestoreCommand::LoadIntoScratch
             | RestoreCommand::LoadInPlace
-            | RestoreCommand::LoadOnline => {}
+            | RestoreCommand::LoadOnline
+            | RestoreCommand::Meet(_) => {}
         }
         Ok(Progress::Done)
     }

@@ -124,15 +124,12 @@ impl DataHandle<'_> {
 
     /// Returns a job's state. Just after an apply, the leader has not stored one yet.
     pub(crate) fn job_state(self, key: &JobKey) -> Result<JobState, Error> {
-        let object = self.control.raw_row(&OBJECTS.key(ObjectKey::new(
-            Kind::Containers,
-            &key.group,
-            &key.name,
-        )))?;
+        let service = ObjectKey::new(Kind::Containers, &key.group, &key.name);
+        let object = self.control.raw_row(&OBJECTS.key(&service))?;
         let object = object.map(|kv| self.control.decode(&kv)).transpose()?;
         match object.map(|it| it.definition.spec) {
             Some(Spec::Containers(spec, _))
-                if smr_jobs::schedule_of(&key.name, &spec, &key.job).is_some() =>
+                if smr_jobs::schedule_of(&service, &spec, &key.job).is_some() =>
             {
                 Ok(self.control.row(&job_state_key(key))?.unwrap_or_default())
             }

@@ -162,7 +162,7 @@ impl DataHandle<'_> {
         })
     }
 
-    /// Starts a listing, a restore or a move. With `dry_run`, only checks it and finds its node.
+    /// Starts a listing, a check, a restore or a move. With `dry_run`, only checks it and finds its node.
     pub async fn start_operation(
         self,
         replica: &ReplicaKey,
@@ -175,6 +175,7 @@ impl DataHandle<'_> {
                     DataAction::Move | DataAction::Estimate => {
                         self.request_move(plan, replica, request)
                     }
+                    DataAction::Check => self.request_check(plan, replica, request),
                     _ => self.request_restore_or_listing(plan, replica, request),
                 };
                 let ((job, run), changes) = self.decide(tx, actor, start).await?;
@@ -206,6 +207,19 @@ impl DataHandle<'_> {
         } else {
             plan.start_move(&checked, max_stop, 0)
         }
+    }
+
+    fn request_check(
+        self,
+        plan: &mut Plan<'_>,
+        replica: &ReplicaKey,
+        request: &DataRequest,
+    ) -> Result<(JobKey, JobRun), PlanError> {
+        check_names(request)?;
+        // An older node would check the latest snapshot instead.
+        self.control.nodes().require_feature(smr_model::Feature::SafeDefaults)?;
+        self.job_state(&data_job_key(replica, DataJob::Check))?;
+        plan.request_check(replica, &request.snapshot)
     }
 
     fn request_restore_or_listing(
@@ -247,15 +261,16 @@ fn share_backups(volumes: &mut [smr_wire::VolumeView]) {
     }
 }
 
+pub(super) fn is_name(text: &str) -> bool {
+    text.len() <= 128
+        && text.starts_with(|text: char| text.is_ascii_alphanumeric())
+        && text
+            .chars()
+            .all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
+}
+
 /// These become arguments and paths.
-fn check_names(request: &DataRequest) -> Result<(), Error> {
-    let is_name = |text: &str| {
-        text.len() <= 128
-            && text.starts_with(|text: char| text.is_ascii_alphanumeric())
-            && text
-                .chars()
-                .all(|character| character.is_ascii_alphanumeric() || "._-".contains(character))
-    };
+pub(super) fn check_names(request: &DataRequest) -> Result<(), Error> {
     let DataRequest { from, snapshot, into, .. } = request;
     let is_id =
         (4..=64).contains(&snapshot.len()) && snapshot.bytes().all(|it| it.is_ascii_hexdigit());

@@ -132,7 +132,12 @@ impl Sender<'_> {
             CopyCommand::StopWriters => work.stop_writers(mounts).await?,
             CopyCommand::BlockStarts => work.block_starts(mounts).await?,
             CopyCommand::PauseWriters => {
-                work.pause_writers(mounts, &self.copier.image.reference).await?
+                work.pause_writers(
+                    mounts,
+                    &self.copier.image.reference,
+                    smr_operations::StandbyUpdate::MAX_PAUSE,
+                )
+                .await?
             }
             CopyCommand::SendLast(as_of) => self.run_pass(last_pass(as_of, false)).await?,
             CopyCommand::Spool(as_of) => {

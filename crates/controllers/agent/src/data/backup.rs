@@ -1,11 +1,11 @@
 //! Makes a snapshot, and removes old ones once it is complete.
 
-use std::time::Duration;
+use std::{sync::OnceLock, time::Duration};
 
 use smr_backups::{Coverage, Line, Listing, Series, SnapshotKind, Unsettled, data_path};
 use smr_engine::Container;
-use smr_model::{Hazard, Mount, Snapshot, spec::BackupMode};
-use smr_operations::Failure;
+use smr_model::{Hazard, Mount, PartStage, Snapshot, spec::BackupMode};
+use smr_operations::{BackupCommand, Failure, VolumeBackup};
 use smr_reconcile::ContainerKind;
 use tokio::time::{Instant, timeout};
 
@@ -15,6 +15,21 @@ use super::{Backups, Result, commands::Output, helper_mounts, words};
 const PRUNE_EVERY: u64 = 7;
 /// How long a backup that stops its replica waits for a job to end.
 const JOB_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// What the commands of one backup share.
+struct Passes<'a> {
+    coverage: &'a Coverage,
+    helper: &'a Container,
+    parent: Option<&'a str>,
+    /// The snapshot of the first pass, if the last may take unchanged files from it.
+    first: OnceLock<String>,
+    /// The id and the size of the result.
+    saved: OnceLock<(String, u64)>,
+    /// When the pause or the stop began.
+    resting_since: OnceLock<Instant>,
+    /// Why it is no longer a part of its project's backup.
+    alone: &'a OnceLock<Failure>,
+}
 
 impl Backups<'_> {
     pub(crate) async fn back_up(mut self) -> Result<Snapshot> {
@@ -33,7 +48,16 @@ impl Backups<'_> {
         let helper = self.start_helper(read, Some(&replica), Vec::new()).await?;
         let before = self.open_repository(true).await?;
         self.choose_series(&mounts, &covered, &before)?;
-        let save = self.save(&coverage, &helper, before.parent(&self.series, mode));
+        let alone = OnceLock::new();
+        let save = self.save(Passes {
+            coverage: &coverage,
+            helper: &helper,
+            parent: before.parent(&self.series, mode),
+            first: OnceLock::new(),
+            saved: OnceLock::new(),
+            resting_since: OnceLock::new(),
+            alone: &alone,
+        });
         let ((id, bytes), downtime) =
             work.with_access(&mounts, ContainerKind::Reader, Box::pin(save)).await?;
         let after_hook = work.release().await;
@@ -47,7 +71,14 @@ impl Backups<'_> {
         let is_doubted =
             covered.values().chain(afterwards.values()).any(|it| it.suspect_since().is_some());
         let kind = if is_doubted { SnapshotKind::Doubted } else { SnapshotKind::Backup };
-        self.restic(&Series::tag_arguments(&id, kind, &self.replica_image())).await?;
+        // A part gets the project's name only once all others have their snapshots too.
+        let part = work.part.as_deref().filter(|_| !is_doubted);
+        if part.is_some() {
+            self.keep_pace(PartStage::Done, VolumeBackup::PATIENCE, &alone).await;
+        }
+        let alone = alone.into_inner();
+        let part = part.filter(|_| alone.is_none());
+        self.restic(&Series::tag_arguments(&id, kind, &self.replica_image(), part)).await?;
         let listing = self.open_repository(false).await?;
         let snapshot = listing.successor(&id).ok_or(Failure::NothingSaved)?.view();
         let after_snapshot = |cause| Failure::AfterSnapshot(snapshot.id.clone(), Box::new(cause));
@@ -68,6 +99,9 @@ impl Backups<'_> {
         {
             return Err(after_snapshot(Failure::VolumesBesideDump(format!("{message}; {hint}"))));
         }
+        if let Some(cause) = alone {
+            return Err(after_snapshot(Failure::NotOneMoment(Box::new(cause))));
+        }
 
         let downtime = downtime
             .map(|time| format!("; the {} took {:.1} s", mode.as_str(), time.as_secs_f64()));
@@ -81,42 +115,74 @@ impl Backups<'_> {
 
     /// Returns the id and the size of a snapshot that is not yet tagged as complete, and how long the
     /// service was paused or stopped. The caller resumes the service.
-    async fn save(
-        &self,
-        coverage: &Coverage,
-        helper: &Container,
-        parent: Option<&str>,
-    ) -> Result<((String, u64), Option<Duration>)> {
+    async fn save(&self, passes: Passes<'_>) -> Result<((String, u64), Option<Duration>)> {
+        let part = self.work.part.as_deref();
+        let machine = VolumeBackup::new(self.settings.mode, self.settings.pause_limit(), part);
+        self.work.drive(machine, |command| self.execute(command, &passes)).await?;
+        let saved = passes.saved.get().cloned().ok_or(Failure::NothingSaved)?;
+        Ok((saved, passes.resting_since.get().map(Instant::elapsed)))
+    }
+
+    async fn execute(&self, command: BackupCommand, passes: &Passes<'_>) -> Result {
         let work = self.work;
+        let Passes { coverage, parent, .. } = *passes;
         let mounts = coverage.mounts();
-        match self.settings.mode {
-            BackupMode::Dump => {
+        let keep = |saved: (String, u64)| drop(passes.saved.set(saved));
+        match command {
+            BackupCommand::FirstPass => {
+                let started = passes.helper.started_at.ok_or(Failure::HelperGone)?;
+                let first = self.first_pass(coverage, parent, Unsettled::new(started)).await?;
+                if self.has_exact_timestamps(mounts).await? {
+                    passes.first.get_or_init(|| first);
+                }
+            }
+            BackupCommand::AwaitJobs => work.await_jobs(mounts, JOB_TIMEOUT).await?,
+            BackupCommand::AwaitReady => work.await_ready(mounts).await,
+            BackupCommand::RunBefore => work.run_before(&self.settings).await?,
+            BackupCommand::BlockStarts => work.block_starts(mounts).await?,
+            BackupCommand::StopWriters => {
+                passes.resting_since.get_or_init(Instant::now);
+                work.stop_writers(mounts).await?;
+            }
+            BackupCommand::PauseWriters => {
+                passes.resting_since.get_or_init(Instant::now);
+                work.pause_writers(mounts, self.image().await?, self.settings.pause_limit())
+                    .await?;
+            }
+            BackupCommand::LastPass => {
+                let first = passes.first.get().map(String::as_str);
+                // A page that stayed dirty could change again without a new timestamp, and the next
+                // backup would take its file from this one.
+                let (saved, ()) =
+                    tokio::try_join!(self.save_files(coverage, first), self.sync(mounts))?;
+                keep(saved);
+            }
+            BackupCommand::CheckNoWriterRuns => work.check_no_writer_runs(mounts).await?,
+            BackupCommand::SaveDump => {
                 let container = work.ready_container().await?;
                 work.run_before(&self.settings).await?;
-                Ok((self.save_dump(&container).await?, None))
+                keep(self.save_dump(&container).await?);
             }
-            BackupMode::Live => {
-                work.run_before(&self.settings).await?;
-                work.begin_step("copying");
-                Ok((self.save_files(coverage, parent).await?, None))
-            }
-            mode @ (BackupMode::Pause | BackupMode::Stop) => {
-                let unsettled = Unsettled::new(helper.started_at.ok_or(Failure::HelperGone)?);
-                let first_snapshot = self.first_pass(coverage, parent, unsettled).await?;
-                let first_snapshot =
-                    self.has_exact_timestamps(mounts).await?.then_some(first_snapshot.as_str());
-                if mode == BackupMode::Stop {
-                    work.begin_step("waiting for the jobs that use the data");
-                    work.await_jobs(mounts, JOB_TIMEOUT).await?;
-                } else {
-                    work.begin_step("waiting until the replica has started");
-                    work.await_ready(mounts).await;
-                }
-                work.run_before(&self.settings).await?;
-                let since = Instant::now();
-                Ok((self.last_pass(coverage, first_snapshot).await?, Some(since.elapsed())))
-            }
+            BackupCommand::SaveLive => keep(self.save_files(coverage, parent).await?),
+            BackupCommand::Meet(stage, limit) => self.keep_pace(stage, limit, passes.alone).await,
         }
+        Ok(())
+    }
+
+    /// Waits for the project's other parts, or records in `alone` why it does not.
+    async fn keep_pace(&self, stage: PartStage, limit: Duration, alone: &OnceLock<Failure>) {
+        if alone.get().is_some() {
+            return;
+        }
+        let began = Instant::now();
+        let failure = match timeout(limit, self.work.meet(stage)).await {
+            // If this process has hung meanwhile, the guard may have ended the pause.
+            Ok(Ok(())) if began.elapsed() <= limit => return,
+            Ok(Err(failure)) => failure,
+            _ => Failure::PartsLate(limit),
+        };
+        self.work.begin_step("going on without the project's other services");
+        alone.get_or_init(|| failure);
     }
 
     /// Returns the id and the size of a snapshot of the dump.
@@ -180,7 +246,6 @@ impl Backups<'_> {
         parent: Option<&str>,
         mut unsettled: Unsettled,
     ) -> Result<String> {
-        self.work.begin_step("copying");
         self.sync(coverage.mounts()).await?;
         let mut ended = self.try_restic(&self.arguments(coverage, parent), "").await?;
         // The running service may delete files during this pass, so an incomplete snapshot is accepted.
@@ -214,47 +279,21 @@ impl Backups<'_> {
             .clone())
     }
 
-    /// Copies what has changed while nothing writes.
-    async fn last_pass(
-        &self,
-        coverage: &Coverage,
-        first_snapshot: Option<&str>,
-    ) -> Result<(String, u64)> {
-        let work = self.work;
-        let mounts = coverage.mounts();
-        let pauses = self.settings.mode == BackupMode::Pause;
-        work.begin_step(&format!("copying the rest during a {}", self.settings.mode.as_str()));
-        if pauses {
-            work.block_starts(mounts).await?;
-        } else {
-            work.stop_writers(mounts).await?;
-        }
-        let copy = async {
-            if pauses {
-                work.pause_writers(mounts, self.image().await?).await?;
-            }
-            // A page that stayed dirty could change again without a new timestamp, and the next
-            // backup would take its file from this one.
-            tokio::try_join!(self.save_files(coverage, first_snapshot), self.sync(mounts))
-        };
-        let limit = self.settings.pause_limit();
-        let (saved, ()) =
-            timeout(limit, copy).await.map_err(|_| Failure::BackupPauseTooLong(limit))??;
-        work.check_no_writer_runs(mounts).await?;
-        Ok(saved)
-    }
-
     async fn remove_old(&self, listing: &Listing) -> Result {
-        let Some(forget) = self.series.forget_arguments(self.settings.retention()) else {
+        let has_parts = listing.has_project_parts(&self.series);
+        let calls = self.series.forget_arguments(self.settings.retention(), has_parts);
+        if calls.is_empty() {
             return Ok(());
-        };
+        }
         self.work.begin_step("removing old snapshots");
         let leftovers: Vec<String> = listing.partial_ids(&self.series).take(1000).collect();
         if !leftovers.is_empty() {
             self.restic(&[words("forget"), leftovers].concat()).await?;
         }
         if listing.views().len() > 1 {
-            self.restic(&forget).await?;
+            for forget in &calls {
+                self.restic(forget).await?;
+            }
         }
         if self.work.key.number.is_multiple_of(PRUNE_EVERY) {
             self.restic(&words("prune")).await?;

@@ -18,9 +18,12 @@ use super::{
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Backups<'_> {
-    pub(crate) async fn check(&self) -> Result<Snapshot> {
+    /// Checks the snapshot with this id, or the latest if that is empty.
+    pub(crate) async fn check(&self, id: &str) -> Result<Snapshot> {
+        self.work.begin_step("waiting for the node's other checks");
+        let _turn = self.work.jobs.check_lock.lock().await;
         let (replica, mounts) = self.replica_data(ContainerKind::Reader).await?;
-        let snapshot = self.open_snapshot(None).await?;
+        let snapshot = self.open_snapshot(Some(id).filter(|id| !id.is_empty())).await?;
         let view = snapshot.listed.view();
         self.work.begin_step("verifying the repository");
         self.restic(&words("check --no-lock")).await?;

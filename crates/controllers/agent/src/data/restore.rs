@@ -52,6 +52,9 @@ impl Backups<'_> {
         }
         // Without a volume, the database is elsewhere, and only the replica can reach it.
         let is_online = snapshot.is_dump() && (mode == RestoreMode::Online || mounts.is_empty());
+        if is_online && work.part.is_some() {
+            return Err(Failure::NoData);
+        }
         if snapshot.is_dump() {
             self.check_lost_volumes(&mounts, &lost, !is_online)?;
         }
@@ -69,6 +72,7 @@ impl Backups<'_> {
         } else {
             execution.choose_procedure(mode, is_incomplete, lost).await?
         };
+        let machine = if work.part.is_some() { machine.in_project() } else { machine };
         let run = execution.run(machine.skipping_save(skips_save));
         work.with_access(&restored, ContainerKind::Restorer, run).await?;
         work.begin_step(&execution.summary());

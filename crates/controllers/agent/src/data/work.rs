@@ -4,7 +4,7 @@ use std::{sync::Mutex, time::Duration};
 
 use jiff::Timestamp;
 use smr_engine::{Channel, Chunk};
-use smr_model::{Mask, MaskedText, Mount, ReplicaKey};
+use smr_model::{Mask, MaskedText, Mount, PartStage, ProjectPart, ReplicaKey};
 use smr_operations::{Clock, Failure, Machine, OperationStep, RunKey, TimeLimit};
 use smr_reconcile::{Access, Cause, ContainerKind};
 use tokio::time::{Instant, timeout};
@@ -16,6 +16,7 @@ use crate::{
     jobs::{Jobs, back_off},
     message::Replicas,
     past_logs::Tail,
+    pause_guard::PauseGuard,
 };
 
 /// How long an operation waits for a replica that is about to start, or to arrive from another node.
@@ -28,6 +29,9 @@ pub(crate) struct Work<'a> {
     pub(crate) replica: &'a ReplicaKey,
     /// The id of the container in which `before` has run, and the `after` that must follow.
     pub(super) pending_after_hook: Mutex<Option<(String, Vec<String>)>>,
+    /// Its share in a backup or a restore of its project, as it was at the start.
+    pub(super) part: Option<Box<ProjectPart>>,
+    pub(super) pause_guard: Mutex<Option<PauseGuard>>,
     /// What it is doing, and the bytes that this has read.
     step: Mutex<(String, Option<u64>)>,
     log: Mutex<Tail>,
@@ -41,6 +45,8 @@ impl<'a> Work<'a> {
             key,
             replica: &key.replica,
             pending_after_hook: Mutex::default(),
+            part: jobs.control.row(&key.row_key()).ok().flatten().and_then(|run| run.part),
+            pause_guard: Mutex::default(),
             step: Mutex::default(),
             log: Mutex::default(),
             mask: Mutex::default(),
@@ -72,6 +78,12 @@ impl<'a> Work<'a> {
                 None => executed.await?,
             }
         }
+    }
+
+    /// Waits until all parts of the project's backup or restore have reached a stage.
+    pub(super) async fn meet(&self, stage: PartStage) -> Result {
+        self.begin_step("waiting for the project's other services");
+        self.jobs.store_until(self.key.row_key().range(), |plan| plan.meet(self.key, stage)).await
     }
 
     /// Does `work` once a helper may use these mounts, and drops it when it no longer may.
@@ -108,7 +120,7 @@ impl<'a> Work<'a> {
                 // Fail at once: only a new restore completes the data, and it would queue behind this operation.
                 let needs_restore = matches!(
                     replicas.access(&key, &[], kind),
-                    Access::MustStop(Cause::IncompleteRestore(..))
+                    Access::MustStop(Cause::IncompleteRestore(..) | Cause::ProjectRestore)
                 );
                 let result = attempt(replicas, &key);
                 (result.is_ok() || needs_restore || !should_wait).then_some(result)

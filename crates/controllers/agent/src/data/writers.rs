@@ -8,8 +8,8 @@ use smr_operations::Failure;
 use smr_reconcile::{Cause, Sources, written_sources};
 use tokio::time::timeout;
 
-use super::{Result, Work, create_helper, engine_failed};
-use crate::{helpers::is_helper, message::Replicas};
+use super::{Result, Work, create_helper, engine_failed, lock};
+use crate::{helpers::is_helper, message::Replicas, pause_guard::PauseGuard};
 
 /// How long the containers may take to come to rest, beyond their own grace period.
 const REST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -97,7 +97,12 @@ impl Work<'_> {
 
     /// Stops the containers with these mounts, and lets none start.
     pub(crate) async fn stop_writers(&self, mounts: &[Mount]) -> Result {
-        self.restrict(mounts, Cause::OperationStops).await?;
+        self.stop_writers_for(mounts, Cause::OperationStops).await
+    }
+
+    /// Like [`stop_writers`](Self::stop_writers), with the cause that decides which helpers may go on.
+    pub(super) async fn stop_writers_for(&self, mounts: &[Mount], cause: Cause) -> Result {
+        self.restrict(mounts, cause).await?;
         // The controller does not know the one-off containers that an earlier process has left.
         for writer in self.writers(mounts).await? {
             let _ = timeout(REST_TIMEOUT, self.jobs.engine.wait(&writer.id)).await;
@@ -130,8 +135,13 @@ impl Work<'_> {
     }
 
     /// Pauses the writers, except those that a user has paused. A marker names them first, so that the
-    /// next process resumes them if this one dies.
-    pub(crate) async fn pause_writers(&self, mounts: &[Mount], image: &str) -> Result {
+    /// next process resumes them if this one dies. A guard does that sooner, and also soon after `limit`.
+    pub(crate) async fn pause_writers(
+        &self,
+        mounts: &[Mount],
+        image: &str,
+        limit: Duration,
+    ) -> Result {
         let mut writers = self.writers(mounts).await?;
         writers.retain(|writer| writer.state != EngineState::Paused);
         let ids: Vec<&str> = writers.iter().map(|it| it.id.as_str()).collect();
@@ -143,6 +153,14 @@ impl Work<'_> {
             ..EngineSpec::default()
         };
         create_helper(self.jobs.engine.as_ref(), self.replica, marker, &ids.join(" ")).await?;
+        if let Some(host) = self.jobs.copies.docker_host.as_ref().filter(|_| !ids.is_empty()) {
+            match PauseGuard::start(host, self.jobs.engine.owner(), &ids, limit) {
+                Ok(guard) => *lock(&self.pause_guard) = Some(guard),
+                Err(error) => {
+                    self.note(&format!("the pause has no guard against a crash: {error}"))
+                }
+            }
+        }
         for id in ids {
             self.jobs.engine.set_paused(id, true).await.map_err(engine_failed)?;
         }
@@ -165,6 +183,10 @@ impl Work<'_> {
     /// Undoes a pause and a stop, as far as they have happened.
     pub(crate) async fn resume_writers(&self) {
         self.remove_containers(&["paused"]).await;
+        let guard = lock(&self.pause_guard).take();
+        if let Some(guard) = guard {
+            guard.dismiss().await;
+        }
         let key = self.replica.clone();
         self.jobs.controller.change(move |replicas| replicas.end_operation(&key));
     }

@@ -72,7 +72,7 @@ async fn perform(work: &Work<'_>, task: &Task) -> Result<Vec<Snapshot>> {
     let backups = |from| Backups::new(work, from);
     match task {
         Task::Backup => backups("")?.back_up().await.map(one),
-        Task::Check => backups("")?.check().await.map(one),
+        Task::Check { snapshot } => backups("")?.check(snapshot).await.map(one),
         Task::Restore { from, snapshot, skips_save, mode } => {
             backups(from)?.restore(snapshot, *skips_save, *mode).await.map(one)
         }

@@ -32,7 +32,7 @@ pub struct OperationArg {
 /// Arguments of `volume backup` and `volume check`.
 #[derive(Debug, Args)]
 pub struct VolumeJobArgs {
-    /// `GROUP/NAME` of an object with `backup`
+    /// A project, or `GROUP/NAME` of an object with `backup`
     #[arg(value_name = "OBJECT", value_parser = super::expand_dot)]
     pub object: String,
     /// Show the progress until it ends, and fail if it fails
@@ -43,10 +43,10 @@ pub struct VolumeJobArgs {
 /// Arguments of `volume snapshots`.
 #[derive(Debug, Args)]
 pub struct VolumeSnapshotsArgs {
-    /// `GROUP/NAME` of an object with `backup`
+    /// A project, or `GROUP/NAME` of an object with `backup`
     #[arg(value_name = "OBJECT", value_parser = super::expand_dot)]
     pub object: String,
-    /// List those of this other `GROUP/NAME` in the same target
+    /// List those of this other project or `GROUP/NAME` in the same target
     #[arg(long, value_name = "OBJECT", value_parser = super::expand_dot)]
     pub from: Option<String>,
     #[command(flatten)]
@@ -56,16 +56,16 @@ pub struct VolumeSnapshotsArgs {
 /// Arguments of `volume restore`.
 #[derive(Debug, Args)]
 pub struct VolumeRestoreArgs {
-    /// `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
+    /// A project, `GROUP/NAME` of an object with one replica, or a replica such as `shop/shop-db-2`
     #[arg(value_name = "REPLICA", value_parser = super::expand_dot)]
     pub replica: String,
-    /// The snapshot; by default the replica's latest backup
+    /// The snapshot, or the name of a project's backup; by default the latest. For a project, `latest` takes the newest snapshot of each service
     #[arg(long, value_name = "ID")]
     pub snapshot: Option<String>,
-    /// Restore onto this node, and run the replica there
+    /// Restore onto this node, and run the replica there; for a project, only the data whose node is down
     #[arg(long, value_name = "NODE")]
     pub node: Option<String>,
-    /// Use a snapshot of this other `GROUP/NAME` in the same target
+    /// Use a snapshot of this other project or `GROUP/NAME` in the same target
     #[arg(long, value_name = "OBJECT", value_parser = super::expand_dot)]
     pub from: Option<String>,
     /// Fill this new Docker volume, and leave the replica alone

@@ -12,15 +12,15 @@ pub enum VolumeCommand {
     /// List the volumes that hold replica data, and their nodes
     #[command(visible_alias = "list")]
     Ls(OutputArg),
-    /// Back up the volumes of an object now
+    /// Back up the volumes of a project or an object now
     Backup(super::VolumeJobArgs),
-    /// List the snapshots of an object in its backup target
+    /// List the snapshots of a project or an object in its backup target
     Snapshots(super::VolumeSnapshotsArgs),
     /// Try to restore the latest backup, without touching what runs
     Check(super::VolumeJobArgs),
     /// Replace the data of a replica by a snapshot
     #[command(
-        after_help = "The current data is saved as a snapshot first.\n\nExamples:\n  smrctl volume restore shop/db --wait                  # the latest backup\n  smrctl volume restore shop/db --node node-2 --wait    # its node is lost"
+        after_help = "The current data is saved as a snapshot first.\n\nExamples:\n  smrctl volume restore shop --wait                     # all services, as of one moment\n  smrctl volume restore shop/db --wait                  # the latest backup\n  smrctl volume restore shop/db --node node-2 --wait    # its node is lost"
     )]
     Restore(super::VolumeRestoreArgs),
     /// Manage the places where backups are stored

@@ -16,6 +16,7 @@ use smr_model::{
 };
 use smr_wire::{Code, DataAction, DataRequest, JobAction};
 
+use super::project_backups::{Project, is_project_snapshot};
 use crate::{DONE, Outcome, job::refusal, lifecycle, operation};
 
 /// How long a restored or moved replica may take to become ready.
@@ -122,6 +123,13 @@ pub(super) fn request(replica: &ReplicaKey, from: Option<&str>) -> DataRequest {
 /// Starts a backup or a check.
 pub(super) async fn start(settings: &Settings, job: DataJob, args: &VolumeJobArgs) -> Outcome {
     let client = settings.client()?;
+    let project = Project::find(settings, &client, &args.object).await?;
+    if let Some(project) = project.filter(Project::has_several_services) {
+        return match job {
+            DataJob::Check => project.check(args.wait).await,
+            _ => project.back_up(args.wait).await,
+        };
+    }
     let ReplicaKey { group, name, .. } = replicas(&client, &args.object).await?.swap_remove(0).key;
     let key = JobKey { group, name, job: job.name().to_owned() };
     let number =
@@ -133,7 +141,7 @@ pub(super) async fn start(settings: &Settings, job: DataJob, args: &VolumeJobArg
     Ok(DONE)
 }
 
-async fn snapshots(
+pub(super) async fn snapshots(
     settings: &Settings,
     client: &Client,
     request: &DataRequest,
@@ -145,6 +153,10 @@ async fn snapshots(
 
 pub(super) async fn list(settings: &Settings, args: &VolumeSnapshotsArgs) -> Outcome {
     let (client, printer) = (settings.client()?, settings.printer);
+    let project = Project::find(settings, &client, &args.object).await?;
+    if let Some(project) = project.filter(Project::has_several_services) {
+        return project.list(args).await;
+    }
     let replica = match replicas(&client, &args.object).await {
         Ok(mut all) => all.swap_remove(0).key,
         Err(_) => data_owner(&client, &args.object).await?.0,
@@ -184,6 +196,11 @@ pub(super) async fn list(settings: &Settings, args: &VolumeSnapshotsArgs) -> Out
 
 pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Outcome {
     let (client, printer) = (settings.client()?, settings.printer);
+    let names_backup = args.snapshot.as_deref().is_some_and(is_project_snapshot);
+    let project = Project::find(settings, &client, &args.replica).await?;
+    if let Some(project) = project.filter(|it| names_backup || it.has_several_services()) {
+        return project.restore(args).await;
+    }
     let (replica, name, exists) = &data_owner(&client, &args.replica).await?;
     let mut request = request(replica, args.from.as_deref());
     let found = snapshots(settings, &client, &request).await?;
@@ -272,7 +289,12 @@ fn restore_mode(args: &VolumeRestoreArgs, snapshot: &Snapshot) -> Result<Restore
 }
 
 /// A database may not open the files of another major version. A dump is meant for that.
-async fn note_other_image(settings: &Settings, client: &Client, name: &str, snapshot: &Snapshot) {
+pub(super) async fn note_other_image(
+    settings: &Settings,
+    client: &Client,
+    name: &str,
+    snapshot: &Snapshot,
+) {
     let Snapshot { id, image: then, mode, .. } = snapshot;
     if then.is_empty() || *mode == BackupMode::Dump {
         return;

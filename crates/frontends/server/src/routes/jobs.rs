@@ -4,6 +4,7 @@ use axum::extract::State;
 use smr_model::JobKey;
 use smr_wire::{
     DataRequest, JobHistory, JobList, JobRequest, JobResponse, OperationList, OperationView,
+    ProjectDataRequest,
 };
 
 use crate::{
@@ -46,4 +47,12 @@ pub(super) async fn start_operation(
 ) -> Result<Json<OperationView>, Failure> {
     let replica = smr_model::ReplicaKey::new(&request.group, &request.name, request.index);
     Ok(Json(api.control.data().start_operation(&replica, &request, &caller.actor()).await?))
+}
+
+pub(super) async fn start_project_operation(
+    State(api): State<Api>,
+    caller: Caller,
+    Json(request): Json<ProjectDataRequest>,
+) -> Result<Json<OperationList>, Failure> {
+    Ok(Json(api.control.data().start_project_operation(&request, &caller.actor()).await?))
 }

@@ -54,6 +54,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/cluster/data-key", "admin"),
     ("GET", "/api/v1/operations", READ),
     ("POST", "/api/v1/operations", CHANGE),
+    ("POST", "/api/v1/project-operations", CHANGE),
     ("POST", "/api/v1/copies", CHANGE),
     ("GET", "/api/v1/jobs", READ),
     ("GET", "/api/v1/jobs/g/web/-", READ),

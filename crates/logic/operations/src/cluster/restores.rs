@@ -78,6 +78,27 @@ impl Plan<'_> {
         Ok((job, run))
     }
 
+    /// Stores a run that tries a restore of this snapshot, on the replica's node.
+    pub fn request_check(
+        &mut self,
+        replica: &ReplicaKey,
+        snapshot: &str,
+    ) -> Result<(JobKey, JobRun)> {
+        let node = self.read(&ASSIGNMENTS.key(replica))?.and_then(|it| it.node);
+        let Some(node) = node.filter(|node| self.is_up(*node).unwrap_or(false)) else {
+            let message = format!("{} has no node that is up", replica.generated_name());
+            return refused(message, "`smrctl ps` shows why");
+        };
+        let runs = self.runs_of(replica)?;
+        if runs.iter().any(|it| it.is_active() && matches!(it.task, Task::Check { .. })) {
+            let message = format!("{} is being checked", replica.generated_name());
+            return refused(message, "`smrctl operation ls` shows its progress");
+        }
+        let snapshot = snapshot.to_owned();
+        let task = DataTask { node, snapshot, is_check: true, ..DataTask::default() };
+        self.add_run(replica, task, JobProgress::default())
+    }
+
     fn node_for_snapshots(
         &self,
         replica: &ReplicaKey,
@@ -213,7 +234,7 @@ impl Plan<'_> {
         Ok(false)
     }
 
-    fn is_dumped(&self, replica: &ReplicaKey) -> Result<bool> {
+    pub(super) fn is_dumped(&self, replica: &ReplicaKey) -> Result<bool> {
         let defined = self.defined_replica(replica)?;
         let backup = defined.as_ref().and_then(|it| it.spec()?.backup.as_ref());
         Ok(backup.is_some_and(|it| !it.dump.is_empty()))

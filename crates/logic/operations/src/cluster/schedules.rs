@@ -33,6 +33,16 @@ impl Plan<'_> {
         task: DataTask,
         progress: JobProgress,
     ) -> Result<(JobKey, JobRun)> {
+        self.add_run_like(replica, task, JobRun { progress, ..JobRun::default() })
+    }
+
+    /// Adds a run with arguments, and the other fields of `template`.
+    pub(super) fn add_run_like(
+        &mut self,
+        replica: &ReplicaKey,
+        task: DataTask,
+        template: JobRun,
+    ) -> Result<(JobKey, JobRun)> {
         let job = data_job_key(replica, task.job());
         self.guard_raw(&OBJECTS.key(replica.object()))?;
         // The request was checked against the other operations.
@@ -45,8 +55,7 @@ impl Plan<'_> {
             due: self.now,
             manual: true,
             task: Some(task),
-            progress,
-            ..JobRun::default()
+            ..template
         };
         self.put(&job_run_key(&job, &run), &run);
         self.put(&job_state_key(&job), &state);
@@ -60,7 +69,7 @@ impl Plan<'_> {
         self.guard_raw(&OBJECTS.key(&object))?;
         let state = self.guard(&job_state_key(job))?.unwrap_or_default();
         let runs = self.job_runs(job)?;
-        let Some(decision) = self.decide_runs(job, &object, state.clone(), &runs)? else {
+        let Some(mut decision) = self.decide_runs(job, &object, state.clone(), &runs)? else {
             self.forget_runs(job, runs.iter().map(|(run, _)| run));
             // If runs remain, these deletions trigger another call.
             if runs.len() <= MAX_DELETIONS {
@@ -68,6 +77,12 @@ impl Plan<'_> {
             }
             return Ok(None);
         };
+        if job.job == DataJob::Backup.name() {
+            let is_newly_due = |run: &JobRun| !run.manual && run.number > state.last_number;
+            for run in decision.runs.iter_mut().filter(|run| is_newly_due(run)) {
+                self.join_due_backups(job, run)?;
+            }
+        }
         let mut stored: BTreeMap<_, _> =
             runs.iter().map(|(run, seen)| ((run.index, run.number), (run, *seen))).collect();
         for run in &decision.runs {
@@ -102,7 +117,7 @@ impl Plan<'_> {
         else {
             return Ok(None);
         };
-        let Some(schedule) = smr_jobs::schedule_of(&job.name, &spec, &job.job) else {
+        let Some(schedule) = smr_jobs::schedule_of(object, &spec, &job.job) else {
             return Ok(None);
         };
 

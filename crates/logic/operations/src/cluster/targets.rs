@@ -38,7 +38,7 @@ impl Plan<'_> {
 
     /// Prefers the same architecture, then a standby or an earlier copy to start from, then few members of
     /// the same cluster, then much of the project's other data, then little load.
-    fn ranked_targets(
+    pub(super) fn ranked_targets(
         &self,
         placed: &PlacedSet,
         cluster: &Cluster,

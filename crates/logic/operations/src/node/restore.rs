@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use smr_keyspace::LOCATIONS;
-use smr_model::ReplicaKey;
+use smr_model::{PartStage, ReplicaKey};
 
 use crate::{
     failure::Failure,
@@ -57,6 +57,8 @@ pub enum RestoreCommand {
     SaveDump,
     /// Loads the dump into the running replica.
     LoadOnline,
+    /// Calls [`Plan::meet`] until that is ready.
+    Meet(PartStage),
 }
 
 impl Restore {
@@ -130,6 +132,26 @@ impl Restore {
     pub fn skipping_save(self, skips_save: bool) -> Self {
         use RestoreCommand::{CheckWritable, SaveDump, SaveFiles};
         if skips_save { self.without(&[CheckWritable, SaveFiles, SaveDump]) } else { self }
+    }
+
+    /// Makes a restore of files or of a dump wait for the other parts of its project's. Nothing stops
+    /// before all snapshots are verified, and the leader sets and clears the marks of all parts at once.
+    #[must_use]
+    pub fn in_project(self) -> Self {
+        use RestoreCommand::{Download, MarkIncomplete, Meet, StopWriters, Verify};
+        let is_verified = self.remaining.iter().any(|it| matches!(it, Verify | Download));
+        let mut remaining: VecDeque<_> = (!is_verified).then_some(Verify).into_iter().collect();
+        for command in self.remaining {
+            match command {
+                StopWriters => {
+                    remaining.extend([Meet(PartStage::Prepared), command, Meet(PartStage::Ready)]);
+                }
+                MarkIncomplete(true) => remaining.push_back(Meet(PartStage::Saved)),
+                MarkIncomplete(false) => remaining.push_back(Meet(PartStage::Done)),
+                _ => remaining.push_back(command),
+            }
+        }
+        Self { remaining }
     }
 
     fn from_commands(commands: &[RestoreCommand]) -> Self {
@@ -220,12 +242,19 @@ impl Plan<'_> {
         replica: &ReplicaKey,
         is_incomplete: bool,
     ) -> Result<(), PlanError> {
+        self.set_incoming_on(self.records.node_id(), replica, is_incomplete)
+    }
+
+    pub(crate) fn set_incoming_on(
+        &mut self,
+        node: u64,
+        replica: &ReplicaKey,
+        is_incomplete: bool,
+    ) -> Result<(), PlanError> {
         let row = LOCATIONS.key(replica);
         let before = self.guard(&row)?.unwrap_or_default();
         let mut after = before.clone();
-        for volume in
-            after.volumes.iter_mut().filter(|volume| volume.node == self.records.node_id())
-        {
+        for volume in after.volumes.iter_mut().filter(|volume| volume.node == node) {
             volume.facts.is_incoming = is_incomplete;
         }
         if after != before {

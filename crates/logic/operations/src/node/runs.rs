@@ -3,9 +3,11 @@
 //! A write that fails may have been committed all the same. So the node plans again after each one,
 //! until the plan writes nothing.
 
+use std::task::Poll;
+
 use jiff::Timestamp;
 use smr_keyspace::ASSIGNMENTS;
-use smr_model::{JobProgress, JobRun, JobRunState, MaskedText, Snapshot};
+use smr_model::{JobProgress, JobRun, JobRunState, MaskedText, PartStage, Snapshot};
 
 use crate::{
     failure::Failure,
@@ -81,8 +83,30 @@ impl Plan<'_> {
             None => Some(Failure::JobRemoved),
             Some(run) if run.cancelled => Some(Failure::Cancelled),
             Some(run) if run.progress.finished.is_some() => Some(Failure::EndedByLeader),
+            // A backup goes on alone instead.
+            Some(JobRun { task: Some(_), part: Some(part), .. }) if !part.broken.is_empty() => {
+                Some(Failure::OtherPart(part.broken))
+            }
             Some(_) => None,
         })
+    }
+
+    /// Reports that a part has reached a stage. It is ready once all parts have.
+    pub fn meet(
+        &mut self,
+        key: &RunKey,
+        stage: PartStage,
+    ) -> std::result::Result<Poll<()>, Failure> {
+        let mut run = self.claimed_run(key)?.ok_or(Failure::EndedByLeader)?;
+        let part = run.part.clone().ok_or(Failure::NoArguments)?;
+        if !part.broken.is_empty() {
+            return Err(Failure::OtherPart(part.broken));
+        }
+        if run.progress.reached < stage {
+            run.progress.reached = stage;
+            self.put(&key.row_key(), &run);
+        }
+        Ok(if part.passed >= stage { Poll::Ready(()) } else { Poll::Pending })
     }
 
     /// Stores what an operation is doing.

@@ -46,6 +46,9 @@ enum Phase {
 }
 
 impl StandbyUpdate {
+    /// The longest pause.
+    pub const MAX_PAUSE: Duration = MAX_PAUSE;
+
     /// Begins an update of the standby on the node with this name.
     pub fn new(target: String) -> Self {
         Self { target, ..Self::default() }

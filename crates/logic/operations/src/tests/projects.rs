@@ -1,128 +1,146 @@
-//! The services of a project share one standby.
+//! Backups and restores of a project. `smr-sim` crashes them after each command.
 
-use smr_model::GoDuration;
+use serde_json::json;
+use smr_keyspace::{ASSIGNMENTS, HEALTH, LOCATIONS, NODES, PROJECT_RESTORES};
+use smr_model::{DataJob, PartStage, ProjectPart, ReplicaKey, Task};
 
-use super::*;
-use crate::SnapshotRequest;
+use super::{Keyspace, db};
+use crate::{Duty, ProjectRestoreRequest, RunResult, data_job_key, rows::StoredRun};
 
-const TOGETHER: &str = "standby: {together: true}";
+const BACKUP: &str = "backup: {to: ops/offsite}";
 
-fn web() -> ReplicaKey {
-    ReplicaKey::new("g", "web", 1)
+fn app() -> ReplicaKey {
+    ReplicaKey::new("g", "app", 1)
 }
 
-impl Keyspace {
-    /// Adds a service with a volume of its name on node 1.
-    fn add_service(&mut self, name: &str, fields: &str) {
-        self.second += 1;
-        self.define(name, fields);
-        let (key, now) = (ReplicaKey::new("g", name, 1), self.now());
-        let assignment = json!({"node": 1, "uid": "u", "generation": 1, "since": now});
-        self.put(&ASSIGNMENTS.key(&key), &assignment);
-        let volume = json!({"type": "image", "source": name, "mountPoint": "/data", "node": 1, "since": now});
-        self.put(&LOCATIONS.key(&key), &json!({"volumes": [volume]}));
-    }
+/// Returns `app`, which has the volume `source`, and the replicas of `db`. All are on node 1.
+fn project(members: u32, source: &str) -> Keyspace {
+    let mut keyspace = Keyspace::new(members, &format!("replicas: {members}, {BACKUP}"));
+    keyspace.define("app", BACKUP);
+    let now = keyspace.now();
+    keyspace.put(
+        &ASSIGNMENTS.key(app()),
+        &json!({"node": 1, "uid": "u", "generation": 1, "since": now}),
+    );
+    let volume =
+        json!({"type": "image", "source": source, "mountPoint": "/data", "node": 1, "since": now});
+    keyspace.put(&LOCATIONS.key(app()), &json!({"volumes": [volume]}));
+    lead(&mut keyspace);
+    keyspace
+}
 
-    fn lead_service(&mut self, name: &str) {
-        for duty in self.plan(|plan| plan.duties_of_object("g", name).unwrap()) {
-            self.plan(|plan| plan.perform(&duty).unwrap());
-        }
-    }
-
-    /// Returns `db` and `web` with one complete standby on node 2.
-    fn project() -> Self {
-        let mut keyspace = Self::new(1, TOGETHER);
-        keyspace.add_service("web", TOGETHER);
-        keyspace.lead_service("web");
-        keyspace.lead();
-        keyspace.complete_run();
-        keyspace
-    }
-
-    fn copied(&mut self) -> Vec<String> {
-        let describe = |it: crate::StoredCopy| {
-            let sources: Vec<_> = it.copy.set.sources().collect();
-            format!("{} {} {}", it.first.name, it.copy.state.as_str(), sources.join(","))
-        };
-        self.plan(|plan| plan.copies().unwrap().into_iter().map(describe).collect())
-    }
-
-    fn lose_first_node(&mut self) {
-        self.put(&HEALTH.key(1), &json!({"state": "down", "since": self.now()}));
-    }
-
-    fn node_of(&mut self, replica: &ReplicaKey) -> u64 {
-        self.plan(|plan| plan.written_volumes(replica).unwrap()[0].node)
+fn lead(keyspace: &mut Keyspace) {
+    let jobs = [app(), db(1)].map(|it| Duty::Schedule(data_job_key(&it, DataJob::Backup)));
+    for duty in [Duty::Coordinate("g".to_owned())].into_iter().chain(jobs) {
+        keyspace.plan(|plan| plan.perform(&duty).unwrap());
     }
 }
 
-#[test]
-fn a_project_has_one_standby_and_fails_over_in_one_switch() {
-    let mut keyspace = Keyspace::project();
-    assert_eq!(keyspace.copied(), ["db standby data-1,web"]);
-
-    keyspace.lose_first_node();
-    keyspace.plan(|plan| plan.fail_over(&web()).unwrap());
-    keyspace.check_standby(None);
-    assert_eq!((keyspace.node_of(&db(1)), keyspace.node_of(&web())), (2, 2));
+/// Returns a project whose nightly backups have just become due.
+fn at_night(mut keyspace: Keyspace) -> Keyspace {
+    let minute = i64::from(b'g') % 60;
+    keyspace.second = 3 * 3600 + minute * 60;
+    lead(&mut keyspace);
+    keyspace
 }
 
-#[test]
-fn a_new_service_neither_renames_the_standby_nor_holds_back_its_failover() {
-    let mut keyspace = Keyspace::project();
-    keyspace.add_service("app", TOGETHER);
-    keyspace.lead_service("app");
-    assert_eq!(keyspace.copied(), ["db standby app,data-1,web"]);
+fn parts(keyspace: &mut Keyspace) -> Vec<ProjectPart> {
+    keyspace.runs().into_iter().filter_map(|it| it.run.part).map(|part| *part).collect()
+}
 
-    keyspace.lose_first_node();
-    let app = ReplicaKey::new("g", "app", 1);
-    keyspace.plan(|plan| plan.fail_over(&app).unwrap_err());
-    keyspace.plan(|plan| plan.fail_over(&db(1)).unwrap());
-    keyspace.check_standby(None);
-    assert_eq!((keyspace.node_of(&web()), keyspace.node_of(&app)), (2, 1));
+fn passed(keyspace: &mut Keyspace) -> Vec<PartStage> {
+    parts(keyspace).iter().map(|part| part.passed).collect()
+}
+
+/// Lets the run at this position reach a stage.
+fn reach(keyspace: &mut Keyspace, position: usize, stage: PartStage) {
+    let StoredRun { key, .. } = keyspace.runs().remove(position);
+    keyspace.plan(|plan| plan.claim_run(&key).unwrap());
+    keyspace.plan(|plan| plan.meet(&key, stage).is_ok());
+    lead(keyspace);
+}
+
+fn restore(keyspace: &mut Keyspace) {
+    let snapshots = [app(), db(1)].map(|it| (it, "5eed".to_owned())).into();
+    let name = "19700101T034300Z".to_owned();
+    let request = ProjectRestoreRequest { name, snapshots, ..Default::default() };
+    keyspace.plan(|plan| plan.request_project_restore("g", &request).unwrap());
 }
 
 #[test]
-fn separate_standbys_stay_separate_until_they_are_joined() {
-    let mut keyspace = Keyspace::new(1, "standby: {}");
-    keyspace.lead();
-    keyspace.complete_run();
-    keyspace.add_service("web", "standby: {}");
-    keyspace.lead_service("web");
-    keyspace.complete_run();
-    keyspace.lead_service("web");
-    assert_eq!(keyspace.copied(), ["db standby data-1", "web standby web"]);
-
-    keyspace.define("db", TOGETHER);
-    keyspace.define("web", TOGETHER);
-    keyspace.lead_service("web");
-    assert_eq!(keyspace.copied(), ["db standby data-1,web"]);
-    let owned = keyspace.plan(|plan| plan.copies().unwrap().remove(0).copy.owned);
-    assert_eq!(owned, ["data-1", "web"], "the receiver would refuse the files that it has");
+fn the_nightly_backups_of_a_project_are_due_together_and_get_one_name() {
+    let all = parts(&mut at_night(project(1, "files")));
+    let found: Vec<_> = all.iter().map(|it| (it.name.as_str(), it.with.as_str())).collect();
+    assert_eq!(found, [("19700101T034300Z", "app+db"); 2]);
 }
 
 #[test]
-fn a_move_takes_the_project_but_not_replicas_with_separate_volumes() {
-    let mut keyspace = Keyspace::new(2, &format!("replicas: 2, {TOGETHER}"));
-    keyspace.add_service("web", TOGETHER);
-    keyspace.add_service("worker", TOGETHER);
-    keyspace.plan(|plan| {
-        let checked = plan.check_move(&web(), Some(2)).unwrap();
-        plan.start_move(&checked, GoDuration::from_secs(30), 0).unwrap();
-    });
-    assert_eq!(keyspace.copied(), ["web incoming web,worker"]);
+fn backups_do_not_wait_for_each_other_while_a_node_is_older() {
+    let mut keyspace = project(1, "files");
+    keyspace.put(&NODES.key(2), &json!({"definitions": smr_model::PREVIOUS_LEVEL}));
+    let mut keyspace = at_night(keyspace);
+    assert_eq!(keyspace.runs().iter().filter(|it| it.task == Task::Backup).count(), 2);
+    assert!(parts(&mut keyspace).is_empty());
 }
 
 #[test]
-fn a_restore_of_one_service_does_not_replace_the_standby_of_all() {
-    let mut keyspace = Keyspace::project();
-    keyspace.lose_first_node();
-    let request = SnapshotRequest {
-        node: Some(2),
-        snapshot: "abcd".to_owned(),
-        ..SnapshotRequest::default()
-    };
-    let refusal =
-        keyspace.plan(|plan| plan.request_restore_or_listing(&web(), request).unwrap_err());
-    assert!(refusal.to_string().contains("`smrctl volume failover g`"), "{refusal}");
+fn members_are_saved_in_turn_before_the_other_services_pause() {
+    let mut keyspace = at_night(project(2, "files"));
+    let held = |keyspace: &mut Keyspace| keyspace.runs().iter().filter(|it| it.run.held).count();
+    reach(&mut keyspace, 0, PartStage::Prepared);
+    assert_eq!(held(&mut keyspace), 1);
+
+    reach(&mut keyspace, 1, PartStage::Done);
+    assert_eq!((held(&mut keyspace), passed(&mut keyspace)[0]), (0, PartStage::Begun));
+    reach(&mut keyspace, 2, PartStage::Done);
+    assert_eq!(passed(&mut keyspace), [PartStage::Prepared; 3]);
+}
+
+#[test]
+fn a_part_that_fails_releases_the_others() {
+    let mut keyspace = at_night(project(1, "files"));
+    reach(&mut keyspace, 0, PartStage::Prepared);
+    let keys: Vec<_> = keyspace.runs().into_iter().map(|it| it.key).collect();
+    keyspace.plan(|plan| plan.claim_run(&keys[1]).unwrap());
+    keyspace.plan(|plan| plan.finish_run(&keys[1], &RunResult::default()).unwrap());
+    lead(&mut keyspace);
+
+    assert!(keyspace.plan(|plan| plan.meet(&keys[0], PartStage::Prepared).is_err()));
+    assert!(keyspace.plan(|plan| plan.reason_to_stop(&keys[0]).unwrap()).is_none());
+}
+
+#[test]
+fn the_parts_of_a_lost_node_are_restored_together_on_another() {
+    let mut keyspace = project(1, "files");
+    keyspace.put(&HEALTH.key(1), &json!({"state": "down", "since": keyspace.now()}));
+    restore(&mut keyspace);
+
+    for StoredRun { key, run, .. } in keyspace.runs() {
+        let volume = keyspace.plan(|plan| plan.written_volumes(&key.replica).unwrap()).remove(0);
+        assert_eq!((run.task.unwrap().node, volume.node, volume.facts.is_incoming), (2, 2, true));
+    }
+    assert_eq!(keyspace.plan(|plan| plan.copies().unwrap()).len(), 2, "the lost data is kept");
+}
+
+#[test]
+fn parts_that_share_a_volume_switch_in_turn_and_a_failure_names_both_ways_out() {
+    let mut keyspace = project(1, "data-1");
+    restore(&mut keyspace);
+    for stage in [PartStage::Prepared, PartStage::Ready, PartStage::Saved] {
+        reach(&mut keyspace, 0, stage);
+        reach(&mut keyspace, 1, stage);
+    }
+    assert_eq!(passed(&mut keyspace), [PartStage::Saved, PartStage::Ready]);
+    reach(&mut keyspace, 0, PartStage::Done);
+    assert_eq!(passed(&mut keyspace), [PartStage::Saved; 2]);
+
+    for StoredRun { key, .. } in keyspace.runs() {
+        keyspace.plan(|plan| plan.finish_run(&key, &RunResult::default()).unwrap());
+    }
+    lead(&mut keyspace);
+    lead(&mut keyspace);
+    assert!(keyspace.plan(|plan| plan.row_exists(&PROJECT_RESTORES.key("g")).unwrap()));
+    let ways = keyspace.plan(|plan| plan.ways_to_data(&app()).unwrap()).unwrap();
+    assert!(ways.contains("restore g --snapshot 19700101T034300Z"), "{ways}");
+    assert!(ways.contains("restore g --snapshot 19700101T000000Z"), "{ways}");
 }

@@ -20,7 +20,7 @@ const BACKENDS: [&str; 8] = ["s3:", "sftp:", "rest:", "b2:", "azure:", "gs:", "s
 pub struct Backup {
     /// `GROUP/NAME` of a `backuptarget` object.
     pub to: String,
-    /// A cron expression; when absent, a minute between 03:00 and 04:00 that depends on the name.
+    /// A cron expression; when absent, a minute between 03:00 and 04:00 that depends on the project's name.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub schedule: String,
     /// Time zone of the schedules, such as `Europe/Berlin`; UTC when empty.
@@ -192,7 +192,7 @@ impl Backup {
         self.keep.unwrap_or(Keep { last: 3, daily: 7, weekly: 4, monthly: 6, ..Keep::default() })
     }
 
-    /// Returns when a job runs for the object with this name. Without `cron`, only on request.
+    /// Returns when a job runs. The default minute depends on `name`. Without `cron`, only on request.
     pub fn schedule_of(&self, job: DataJob, name: &str) -> Schedule {
         let minute = name.bytes().fold(0, |sum, byte| (sum * 31 + u32::from(byte)) % 3600) % 60;
         let cron = match (job, self.schedule.as_str(), self.check.schedule.as_str()) {

@@ -56,8 +56,8 @@ pub enum Task {
     Command,
     /// Makes a snapshot.
     Backup,
-    /// Tries a restore of the latest snapshot.
-    Check,
+    /// Tries a restore of a snapshot, or else of the latest.
+    Check { snapshot: String },
     /// Replaces the replica's data by a snapshot.
     Restore { from: String, snapshot: String, skips_save: bool, mode: RestoreMode },
     /// Fills a copy on another node with a snapshot, which then becomes the replica's data.
@@ -81,11 +81,11 @@ pub enum Task {
 impl Task {
     pub(super) fn decode(job: &str, stored: Option<&DataTask>) -> Self {
         let Some(job) = DataJob::named(job) else { return Self::Command };
-        let DataTask { from, snapshot, into, transfer, fills_copy, skips_save, mode, node } =
+        let DataTask { from, snapshot, into, transfer, fills_copy, skips_save, mode, node, .. } =
             stored.cloned().unwrap_or_default();
         match job {
             DataJob::Backup => Self::Backup,
-            DataJob::Check => Self::Check,
+            DataJob::Check => Self::Check { snapshot },
             DataJob::Standby => Self::Standby,
             DataJob::Snapshots if stored.is_none() => Self::ProbeTarget,
             DataJob::Snapshots => Self::List { from },
@@ -153,6 +153,9 @@ pub struct DataTask {
     /// A new volume to fill instead of the replica's own.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub into: String,
+    /// Whether the snapshot is only checked.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_check: bool,
     /// Whether a restore fills a copy first, while the data stays on its node.
     #[serde(skip_serializing_if = "is_default")]
     pub fills_copy: bool,
@@ -172,6 +175,7 @@ impl DataTask {
     pub fn job(&self) -> DataJob {
         match &self.transfer {
             Some(_) => DataJob::Move,
+            None if self.is_check => DataJob::Check,
             None if self.snapshot.is_empty() => DataJob::Snapshots,
             None => DataJob::Restore,
         }
@@ -206,6 +210,12 @@ pub struct Snapshot {
     /// cloned server are. It is not chosen automatically.
     #[serde(skip_serializing_if = "is_default")]
     pub foreign: bool,
+    /// The name of the project's backup that it is a part of.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub moment: String,
+    /// The replicas of all parts of that backup, such as `app+db+db:2`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub with: String,
     /// The size of its files.
     pub bytes: u64,
 }

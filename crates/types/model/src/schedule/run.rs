@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use smr_values::quantity::GoDuration;
 
-use super::{DataTask, Snapshot, Task};
+use super::{DataTask, PartStage, ProjectPart, Snapshot, Task, spec::is_default};
 use crate::MaskedText;
 
 /// The name of an object's own `schedule` among its jobs. No job can have it.
@@ -119,6 +119,9 @@ pub struct JobRun {
     /// What a user has asked of a restore, a listing or a move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<DataTask>,
+    /// Its share in a backup or a restore of its project.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub part: Option<Box<ProjectPart>>,
     /// What has become of it.
     #[serde(flatten)]
     pub progress: JobProgress,
@@ -158,6 +161,9 @@ pub struct JobProgress {
     /// The snapshots that an operation has made, used or listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<Snapshot>,
+    /// How far a part of a project's backup or restore has got.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reached: PartStage,
     /// Set once a move or an update of a standby has copied everything.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copied: Option<super::Copied>,
@@ -231,6 +237,12 @@ impl JobRun {
     /// Returns whether a node may claim it now.
     pub fn is_open(&self) -> bool {
         self.progress.state == JobRunState::Waiting && !self.held && !self.cancelled
+    }
+
+    /// Returns whether it is the backup of a member that only waits for the rest of its project.
+    pub fn has_had_its_turn(&self) -> bool {
+        self.progress.reached == PartStage::Done
+            && self.part.as_ref().is_some_and(|part| part.takes_turn && part.is_open())
     }
 
     /// Returns whether this node has started it and has not reported its end.

@@ -8,7 +8,7 @@ use std::sync::{
 use smr_backups::{Coverage, Exit, Series, SnapshotKind, Space, have_common_files};
 use smr_model::{Copied, Mount, RestoreMode, Snapshot, alias_of};
 use smr_operations::{Failure, Restore, RestoreCommand};
-use smr_reconcile::OneOff;
+use smr_reconcile::{Cause, OneOff};
 
 use crate::data::{
     Backups, Result,
@@ -150,7 +150,10 @@ impl<'a> Execution<'a> {
             }
             RestoreCommand::StopWriters => {
                 work.refuse_neighbours(coverage.mounts()).await?;
-                work.stop_writers(coverage.mounts()).await
+                // The restores of other parts may share a volume, and must go on.
+                let cause =
+                    if work.part.is_some() { Cause::ProjectRestore } else { Cause::OperationStops };
+                work.stop_writers_for(coverage.mounts(), cause).await
             }
             RestoreCommand::SaveFiles => self.save_files().await.map_err(not_saved),
             RestoreCommand::LoadIntoScratch => self.stage_dump().await.map(keep_staged),
@@ -197,6 +200,7 @@ impl<'a> Execution<'a> {
                     .wait_until_ready(self.dump_load()?.replica, &work.ready_container().await?)
                     .await
             }
+            RestoreCommand::Meet(stage) => work.meet(stage).await,
             RestoreCommand::SaveDump => self.save_dump().await.map_err(not_saved),
             RestoreCommand::LoadOnline => {
                 let replica = work.ready_container().await?;
@@ -260,7 +264,9 @@ impl<'a> Execution<'a> {
         let backups = self.own_backups().await?;
         let (id, _) = backups.save_dump(&backups.work.ready_container().await?).await?;
         let image = backups.replica_image();
-        backups.restic(&Series::tag_arguments(&id, SnapshotKind::BeforeRestore, &image)).await?;
+        backups
+            .restic(&Series::tag_arguments(&id, SnapshotKind::BeforeRestore, &image, None))
+            .await?;
         let listing = backups.open_repository(false).await?;
         let Snapshot { id, .. } = listing.successor(&id).ok_or(Failure::NothingSaved)?.view();
         self.saved.get_or_init(|| id);
@@ -274,7 +280,9 @@ impl<'a> Execution<'a> {
             return Ok(());
         }
         let backups = self.own_backups().await?;
-        let arguments = [backups.series.before_restore_arguments(), coverage.backup_arguments()];
+        let part = backups.work.part.as_deref();
+        let arguments =
+            [backups.series.before_restore_arguments(part), coverage.backup_arguments()];
         let ended = backups.try_restic(&arguments.concat(), "").await?;
         // Damaged files may be the reason for the restore.
         let ended = if ended.code == Exit::INCOMPLETE { ended } else { ended.restic_success()? };

@@ -1,0 +1,128 @@
+//! The services of a project share one standby.
+
+use smr_model::GoDuration;
+
+use super::*;
+use crate::SnapshotRequest;
+
+const TOGETHER: &str = "standby: {together: true}";
+
+fn web() -> ReplicaKey {
+    ReplicaKey::new("g", "web", 1)
+}
+
+impl Keyspace {
+    /// Adds a service with a volume of its name on node 1.
+    fn add_service(&mut self, name: &str, fields: &str) {
+        self.second += 1;
+        self.define(name, fields);
+        let (key, now) = (ReplicaKey::new("g", name, 1), self.now());
+        let assignment = json!({"node": 1, "uid": "u", "generation": 1, "since": now});
+        self.put(&ASSIGNMENTS.key(&key), &assignment);
+        let volume = json!({"type": "image", "source": name, "mountPoint": "/data", "node": 1, "since": now});
+        self.put(&LOCATIONS.key(&key), &json!({"volumes": [volume]}));
+    }
+
+    fn lead_service(&mut self, name: &str) {
+        for duty in self.plan(|plan| plan.duties_of_object("g", name).unwrap()) {
+            self.plan(|plan| plan.perform(&duty).unwrap());
+        }
+    }
+
+    /// Returns `db` and `web` with one complete standby on node 2.
+    fn project() -> Self {
+        let mut keyspace = Self::new(1, TOGETHER);
+        keyspace.add_service("web", TOGETHER);
+        keyspace.lead_service("web");
+        keyspace.lead();
+        keyspace.complete_run();
+        keyspace
+    }
+
+    fn copied(&mut self) -> Vec<String> {
+        let describe = |it: crate::StoredCopy| {
+            let sources: Vec<_> = it.copy.set.sources().collect();
+            format!("{} {} {}", it.first.name, it.copy.state.as_str(), sources.join(","))
+        };
+        self.plan(|plan| plan.copies().unwrap().into_iter().map(describe).collect())
+    }
+
+    fn lose_first_node(&mut self) {
+        self.put(&HEALTH.key(1), &json!({"state": "down", "since": self.now()}));
+    }
+
+    fn node_of(&mut self, replica: &ReplicaKey) -> u64 {
+        self.plan(|plan| plan.written_volumes(replica).unwrap()[0].node)
+    }
+}
+
+#[test]
+fn a_project_has_one_standby_and_fails_over_in_one_switch() {
+    let mut keyspace = Keyspace::project();
+    assert_eq!(keyspace.copied(), ["db standby data-1,web"]);
+
+    keyspace.lose_first_node();
+    keyspace.plan(|plan| plan.fail_over(&web()).unwrap());
+    keyspace.check_standby(None);
+    assert_eq!((keyspace.node_of(&db(1)), keyspace.node_of(&web())), (2, 2));
+}
+
+#[test]
+fn a_new_service_neither_renames_the_standby_nor_holds_back_its_failover() {
+    let mut keyspace = Keyspace::project();
+    keyspace.add_service("app", TOGETHER);
+    keyspace.lead_service("app");
+    assert_eq!(keyspace.copied(), ["db standby app,data-1,web"]);
+
+    keyspace.lose_first_node();
+    let app = ReplicaKey::new("g", "app", 1);
+    keyspace.plan(|plan| plan.fail_over(&app).unwrap_err());
+    keyspace.plan(|plan| plan.fail_over(&db(1)).unwrap());
+    keyspace.check_standby(None);
+    assert_eq!((keyspace.node_of(&web()), keyspace.node_of(&app)), (2, 1));
+}
+
+#[test]
+fn separate_standbys_stay_separate_until_they_are_joined() {
+    let mut keyspace = Keyspace::new(1, "standby: {}");
+    keyspace.lead();
+    keyspace.complete_run();
+    keyspace.add_service("web", "standby: {}");
+    keyspace.lead_service("web");
+    keyspace.complete_run();
+    keyspace.lead_service("web");
+    assert_eq!(keyspace.copied(), ["db standby data-1", "web standby web"]);
+
+    keyspace.define("db", TOGETHER);
+    keyspace.define("web", TOGETHER);
+    keyspace.lead_service("web");
+    assert_eq!(keyspace.copied(), ["db standby data-1,web"]);
+    let owned = keyspace.plan(|plan| plan.copies().unwrap().remove(0).copy.owned);
+    assert_eq!(owned, ["data-1", "web"], "the receiver would refuse the files that it has");
+}
+
+#[test]
+fn a_move_takes_the_project_but_not_replicas_with_separate_volumes() {
+    let mut keyspace = Keyspace::new(2, &format!("replicas: 2, {TOGETHER}"));
+    keyspace.add_service("web", TOGETHER);
+    keyspace.add_service("worker", TOGETHER);
+    keyspace.plan(|plan| {
+        let checked = plan.check_move(&web(), Some(2)).unwrap();
+        plan.start_move(&checked, GoDuration::from_secs(30), 0).unwrap();
+    });
+    assert_eq!(keyspace.copied(), ["web incoming web,worker"]);
+}
+
+#[test]
+fn a_restore_of_one_service_does_not_replace_the_standby_of_all() {
+    let mut keyspace = Keyspace::project();
+    keyspace.lose_first_node();
+    let request = SnapshotRequest {
+        node: Some(2),
+        snapshot: "abcd".to_owned(),
+        ..SnapshotRequest::default()
+    };
+    let refusal =
+        keyspace.plan(|plan| plan.request_restore_or_listing(&web(), request).unwrap_err());
+    assert!(refusal.to_string().contains("`smrctl volume failover g`"), "{refusal}");
+}
