@@ -93,6 +93,7 @@ fn no_fault_leaves_the_service_paused_or_stopped() -> Result<()> {
 
     let id = hang(&lab, &node, &server, "paused")?;
     node.kill()?;
+    wait_state(&lab, "running")?;
     node.restart()?;
     assert_recovers(&lab, &node, &server, &id, "smr restarted")?;
 

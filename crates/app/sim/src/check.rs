@@ -79,6 +79,12 @@ pub enum Check {
     NothingLost,
     /// A replica starts only on data that it had at one moment.
     NoHalfCopy,
+    /// The snapshots that have the name of a project's backup are of one moment.
+    OneMoment,
+    /// No service runs while its project has a mixture of restored and present data.
+    NoMixture,
+    /// No backup pauses a service for much longer than `maxPause`, and in the end all services run.
+    NothingStaysPaused,
     /// Nothing starts on lost data, and intact or emptied data starts without a command.
     StartsWithData,
     /// Without a command, an empty or new database overwrites no copy.

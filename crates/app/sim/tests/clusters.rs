@@ -340,6 +340,26 @@ fn a_release_survives_a_crash_of_the_leader_after_every_commit() {
 }
 
 #[test]
+fn a_crash_after_any_command_of_a_project_leaves_nothing_paused_and_no_mixture_running() {
+    use smr_sim::{ProjectCrash, ProjectOperation, project_operation};
+
+    for operation in [ProjectOperation::Backup, ProjectOperation::Restore] {
+        for slow in 0..3 {
+            let run = |crash| {
+                project_operation(operation, slow, crash)
+                    .unwrap_or_else(|failure| panic!("{operation:?}, {slow}, {crash:?}: {failure}"))
+            };
+            let commands = run(None);
+            assert!(commands > 20, "{operation:?} has only {commands} commands");
+            for after in 1..=commands {
+                run(Some((after, ProjectCrash::Kill)));
+                run(Some((after, ProjectCrash::PowerCut)));
+            }
+        }
+    }
+}
+
+#[test]
 fn a_take_over_survives_two_mishaps_after_any_commands() {
     use smr_sim::{
         Mishap::{CutOff, Error, Kill, PowerCut},

@@ -9,9 +9,6 @@ use crate::{
     machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},
 };
 
-/// The longest pause for an update.
-const MAX_PAUSE: Duration = Duration::from_secs(30);
-
 /// Copies a set while it runs, reads the rest during a pause, and sends that afterwards.
 #[derive(Debug, Default)]
 pub struct StandbyUpdate {
@@ -47,7 +44,7 @@ enum Phase {
 
 impl StandbyUpdate {
     /// The longest pause.
-    pub const MAX_PAUSE: Duration = MAX_PAUSE;
+    pub const MAX_PAUSE: Duration = Duration::from_secs(30);
 
     /// Begins an update of the standby on the node with this name.
     pub fn new(target: String) -> Self {
@@ -92,8 +89,8 @@ impl Machine for StandbyUpdate {
         let Self { target, as_of, .. } = &*self;
         let during_pause = |command| {
             let limit = TimeLimit {
-                deadline: self.pause_began + MAX_PAUSE,
-                failure: Failure::PauseTooLong(MAX_PAUSE),
+                deadline: self.pause_began + Self::MAX_PAUSE,
+                failure: Failure::PauseTooLong(Self::MAX_PAUSE),
             };
             OperationStep { limit: Some(limit), ..OperationStep::new(command) }
         };
