@@ -20,7 +20,10 @@ use smr_wire::{
 };
 
 use super::{DONE, Outcome, image, pack};
-use crate::source::{self, Body, ReadOptions, Source};
+use crate::{
+    source::{self, Body, ReadOptions, Source},
+    volume::project_backups::Project,
+};
 
 /// Runs `apply`.
 pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
@@ -39,6 +42,13 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         query.commit = args.source.sources.first().map(|it| git_commit(it)).unwrap_or_default();
     }
 
+    if args.backup && input.body.project.is_none() {
+        return Err(Error::usage(
+            "`--backup` needs one whole Compose project",
+            "apply its directory or file alone, or run `smrctl volume backup GROUP --wait` first",
+        ));
+    }
+
     let builds = input.body.builds();
     if args.take_over {
         return take_over::run(settings, &client, &input, query, &args).await;
@@ -47,8 +57,8 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     let is_terminal =
         std::io::stdin().is_terminal() && smr_cli_runtime::settings::stderr_is_terminal();
     let asks = is_terminal && !args.yes;
-    // A mistake in the file should not take a whole build to show.
-    if (args.build.is_some() || asks) && !args.dry_run {
+    // A mistake in the file should not take a whole build or backup to show.
+    if (args.build.is_some() || args.backup || asks) && !args.dry_run {
         let planned = preview(&client, &input, &query).await?;
         if asks {
             query.confirmed = losses::confirm(settings, &planned)?;
@@ -69,6 +79,11 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
             serde_json::json!(image::build::ship(settings, &client, builds).await?).to_string();
     }
 
+    // After the build, so that the backup lacks as little as possible.
+    if args.backup && !args.dry_run {
+        query.backup = back_up(settings, &client, &input.body).await?;
+    }
+
     let response = send_confirmed(settings, &client, &input, query).await?;
     report_orphans(settings, &input, &response, &args);
     print_results(settings, &input, &response, &args)?;
@@ -82,6 +97,19 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         }
     }
     Ok(DONE)
+}
+
+/// Backs up the project as it runs now. Returns the name, or nothing before its first release.
+async fn back_up(settings: &Settings, client: &Client, body: &Body) -> Result<String, Error> {
+    let group = smr_model::project_group(&body.projects());
+    let Some(project) = Project::find(settings, client, &group).await? else {
+        settings
+            .printer
+            .note(format_args!("note: `{group}` has no replicas, so nothing is backed up"));
+        return Ok(String::new());
+    };
+    let name = project.back_up_before_release().await;
+    name.inspect_err(|_| settings.printer.note("note: nothing is released without the backup"))
 }
 
 fn print_results(

@@ -9,6 +9,8 @@ pub(crate) mod jobs;
 mod last_apply;
 pub(crate) mod targets;
 
+use std::collections::BTreeMap;
+
 use smr_keyspace::{OBJECTS, ROLLOUTS};
 use smr_model::{Definition, Kind, ObjectKey, Rollout, RolloutState, Spec};
 use smr_placement::release::{RollbackCause, is_rollback_unstored};
@@ -169,6 +171,14 @@ impl Planner<'_> {
                     format!("route `{route}` keeps its guard, which generation {restores} lacks; only an apply removes it")
                 }));
             results.push(RollbackResult { key, restores, generation, changes: copy.changes });
+        }
+
+        let mut returns_to: BTreeMap<&str, Vec<(String, u64)>> = BTreeMap::new();
+        for RollbackResult { key, restores, .. } in &results {
+            returns_to.entry(&key.group).or_default().push((key.name.clone(), *restores));
+        }
+        for (group, services) in returns_to {
+            notes.extend(self.release_records(group)?.backup_note(group, &services));
         }
 
         let Some(mut parts) = merge_linked(parts) else {

@@ -126,6 +126,9 @@ pub struct ProjectRelease {
     /// The Git commit of its files, if that is known.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
+    /// The name of the project's backup that was made just before it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub backup: String,
     /// The generation of each service and step, by name.
     pub services: BTreeMap<String, u64>,
     /// Those of `services` that are `pre_start` steps.

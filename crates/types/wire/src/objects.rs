@@ -137,6 +137,9 @@ pub struct ApplyQuery {
     /// The `confirmation` of a dry run. The apply is refused if it takes away anything else.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub confirmed: String,
+    /// With `project`: the name of the backup that was made first, which the release records.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub backup: String,
     /// If a registry gives no digest for an image, warn and keep that image instead of failing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_pull_failures: bool,

@@ -1,6 +1,6 @@
 //! Decodes an apply from the control API's body and query.
 
-use smr_model::{Definition, DirectoryMount, Kind, ObjectKey, VariableUse};
+use smr_model::{Definition, DirectoryMount, Kind, ObjectKey, ProjectPart, VariableUse};
 use smr_planning::{ApplyRequest, ComposeInput, Home, OrphanPolicy, Precondition};
 use smr_wire::ApplyQuery;
 
@@ -38,6 +38,10 @@ pub fn with_query(mut request: ApplyRequest, query: &ApplyQuery) -> Result<Apply
         let allowed = "the hexadecimal id of a Git commit".to_owned();
         return Err(Error::Parameter { name: "commit", value: query.commit.clone(), allowed });
     }
+    if !query.backup.is_empty() && !ProjectPart::is_name(&query.backup) {
+        let allowed = "a name that `smrctl volume snapshots` shows".to_owned();
+        return Err(Error::Parameter { name: "backup", value: query.backup.clone(), allowed });
+    }
 
     if query.origin.len() > MAX_ORIGIN_BYTES {
         let value = format!("{} bytes", query.origin.len());
@@ -69,6 +73,7 @@ pub fn with_query(mut request: ApplyRequest, query: &ApplyQuery) -> Result<Apply
         home: Home::Applied { here: query.here, mounts_here: query.mounts_here },
         commit: query.commit.clone(),
         confirmed: query.confirmed.clone(),
+        backup: query.backup.clone(),
         dry_run: query.dry_run,
         // A preview also precedes the build of an image that no registry has.
         ignores_pull_failures: query.ignore_pull_failures || query.dry_run,

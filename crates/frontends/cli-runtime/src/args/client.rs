@@ -219,6 +219,9 @@ pub struct ApplyArgs {
     /// Release the images that were built for this other project, such as `staging`, instead of building
     #[arg(long, value_name = "PROJECT", conflicts_with_all = ["build", "take_over"])]
     pub builds_from: Option<String>,
+    /// Back up the project's data first, and release nothing if that fails
+    #[arg(long, conflicts_with = "take_over")]
+    pub backup: bool,
     /// Validate and compare without changing anything
     #[arg(long)]
     pub dry_run: bool,

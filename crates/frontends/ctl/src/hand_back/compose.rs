@@ -320,6 +320,7 @@ fn apply_again(args: RemoveArgs) -> ApplyArgs {
         },
         build: None,
         builds_from: None,
+        backup: false,
         dry_run: false,
         here: false,
         ignore_pull_failures: false,

@@ -44,6 +44,8 @@ pub struct Author<'a> {
     pub name: &'a str,
     /// The Git commit, or nothing.
     pub commit: &'a str,
+    /// The name of the backup that they have made first, or nothing.
+    pub backup: &'a str,
     /// Whether a user asked for it. A source that applies by itself would repeat a failure without end.
     pub is_user: bool,
 }
@@ -173,6 +175,7 @@ fn record_members(
         time: now,
         by: change.author.name.to_owned(),
         commit: change.author.commit.to_owned(),
+        backup: change.author.backup.to_owned(),
         ..ProjectRelease::default()
     };
     let is_unfinished = previous.status.state != ReleaseState::Ready;

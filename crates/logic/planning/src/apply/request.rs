@@ -34,6 +34,8 @@ pub struct ApplyRequest {
     pub deferred_users: Vec<ObjectKey>,
     /// The Git commit of the sources, or nothing.
     pub commit: String,
+    /// The name of the project's backup that was made for it, or nothing.
+    pub backup: String,
     /// Whether a user asked for it, so that what has failed is tried again.
     pub is_requested: bool,
     /// Whether a user has sent it as files, and not through Docker's API.

@@ -55,8 +55,12 @@ impl Planner<'_> {
             }
         }
         let volumes = if orphans.is_empty() { BTreeMap::new() } else { self.volume_objects(all)? };
-        let author =
-            Author { name: &actor.name, commit: &request.commit, is_user: request.is_requested };
+        let author = Author {
+            name: &actor.name,
+            commit: &request.commit,
+            backup: &request.backup,
+            is_user: request.is_requested,
+        };
 
         for (group, project) in &projects.by_group {
             let services = self.stored_services(group, all)?;

@@ -40,6 +40,21 @@ impl Records {
         Some(release.number)
     }
 
+    /// Tells how to get back the data from before the earliest release that is left and has a backup.
+    /// `returns_to` has the generation that each service returns to.
+    pub(super) fn backup_note(&self, group: &str, returns_to: &[(String, u64)]) -> Option<String> {
+        let is_left = |release: &ProjectRelease| {
+            let mut services = returns_to.iter();
+            services.any(|(name, to)| release.services.get(name).is_some_and(|it| it > to))
+        };
+        let ProjectRelease { number, backup, .. } =
+            self.0.iter().rfind(|it| !it.backup.is_empty() && is_left(it))?;
+        Some(format!(
+            "the data stays as it is; `smrctl volume restore {group} --snapshot {backup}` returns it to \
+             before release {number}"
+        ))
+    }
+
     /// Returns the changes of the newest release that has any, unless a change without a record came later.
     fn last_apply<'a>(&self, changes: &'a [LastChange]) -> Option<Vec<&'a LastChange>> {
         for (release, previous) in self.with_previous() {
@@ -116,6 +131,13 @@ impl Planner<'_> {
             if !self.has_row(&OBJECTS.key(key))? {
                 notes.push(format!("`{key}` was removed, and is not restored; apply the earlier file to get it back"));
             }
+        }
+
+        // After an automatic rollback nothing returns, but the data may still need to.
+        if changes.iter().all(|change| change.is_rolled_back || change.is_first) {
+            let before = |it: &&LastChange| (it.key.name.clone(), it.generation.saturating_sub(1));
+            let returned_to: Vec<_> = changes.iter().map(before).collect();
+            notes.extend(self.release_records(group)?.backup_note(group, &returned_to));
         }
 
         let mut returning = Vec::new();
@@ -211,6 +233,20 @@ mod tests {
 
         failed.gates.insert("a".to_owned(), Gate::default());
         assert_eq!(last_apply(&[&fix, &failed], [2, 3]).unwrap(), "ab");
+    }
+
+    #[test]
+    fn a_rollback_names_the_backup_from_before_the_earliest_release_that_it_leaves() {
+        let with_backup = |number: u64| ProjectRelease {
+            backup: format!("B{number}"),
+            ..release(number, [number, 1], &["a"])
+        };
+        let records = Records([3, 2, 1].map(with_backup).into());
+        let note = |to: u64| records.backup_note("shop", &[("a".to_owned(), to)]);
+
+        assert!(note(2).unwrap().contains("`smrctl volume restore shop --snapshot B3`"));
+        assert!(note(1).unwrap().contains("--snapshot B2`"));
+        assert_eq!(note(3), None);
     }
 
     #[test]
