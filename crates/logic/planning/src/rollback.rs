@@ -178,7 +178,9 @@ impl Planner<'_> {
             returns_to.entry(&key.group).or_default().push((key.name.clone(), *restores));
         }
         for (group, services) in returns_to {
-            notes.extend(self.release_records(group)?.backup_note(group, &services));
+            // A damaged record of a release must not prevent a rollback.
+            let records = self.release_records(group).ok();
+            notes.extend(records.and_then(|it| it.backup_note(group, &services)));
         }
 
         let Some(mut parts) = merge_linked(parts) else {
