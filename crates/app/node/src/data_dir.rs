@@ -29,7 +29,7 @@
 //! | `store/state/` | sled with the applied keyspace and its log position, and `history/` with old revisions; the newest changes are only in memory; synced only on close, never the only copy |
 //! | `overlay.key`, `overlay.key.next`, `overlay.subnet` | the WireGuard key, which never leaves the node; its successor during a rotation; the node's last subnet |
 //! | `logs/`, `audit/`, `backup/` | output of removed containers; the audit log; backups being sent to clients, emptied at startup |
-//! | `seeds/` | digests of the files seeded into each replica's volumes; if lost, files are updated again from their next change on |
+//! | `seeds/` | digests of the files that 0.6 seeded into each replica's volumes, until they are imported into the keyspace |
 //! | `fences/` | the replicas whose data another node may take over; after a start, they wait for a quorum |
 //! | `take-over-leases.json`, `undone-take-overs.json` | the take-overs that the node undoes if it is cut off, and those that it has undone |
 //! | `volumes.json` | a manager's records of its own volumes and copies, which it adds to a restored state |

@@ -10,6 +10,7 @@ pub(crate) mod node_volumes;
 pub(crate) mod operations;
 pub(crate) mod plans;
 pub(crate) mod projects;
+pub(crate) mod project_files;
 pub(crate) mod volume_placement;
 pub(crate) mod volumes;
 

@@ -8,7 +8,7 @@ use std::{
 
 use smr_control::Control;
 use smr_engine::{Container, ContainerEngine, Ownership, Progress, PullProgress};
-use smr_model::{EngineSpec, ReasonCode, ReplicaKey};
+use smr_model::{EngineSpec, ReasonCode, ReplicaKey, SyncReport};
 use smr_reconcile::{Action, ActionError, ActionErrorKind, ObservedContainer, Outcome, Role};
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
@@ -24,7 +24,7 @@ use crate::{
     past_logs::PastLogs,
     probes,
     volume_checks::{check_start, refuse_empty_start},
-    volume_seeds::VolumeSeeds,
+    volume_seeds::{self, VolumeSeeds},
     volumes, volumes_from,
 };
 
@@ -56,7 +56,7 @@ pub(crate) struct Executor {
     pub(crate) container_changes: probes::ContainerChanges,
     /// Storage for the logs of removed containers.
     past_logs: PastLogs,
-    /// Records of the files seeded into volumes.
+    /// Syncs the files of projects.
     volume_seeds: VolumeSeeds,
     shares: crate::shared_storage::MountedShares,
     /// Why a `preStop` hook has failed, kept until the replica's action has ended.
@@ -124,6 +124,20 @@ impl Executor {
         self.hook_failures.lock().unwrap_or_else(PoisonError::into_inner).remove(key)
     }
 
+    fn files_of<'a>(&'a self, key: &'a ReplicaKey) -> volume_seeds::Replica<'a> {
+        volume_seeds::Replica { control: &self.control, engine: self.engine.as_ref(), key }
+    }
+
+    /// Brings the project's files in a container up to date. Returns `None` if that has failed.
+    pub(crate) async fn sync_files(
+        &self,
+        key: &ReplicaKey,
+        spec: &EngineSpec,
+    ) -> Option<SyncReport> {
+        let replica = self.files_of(key);
+        self.volume_seeds.sync(replica, spec).await.inspect_err(|error| replica.log(&**error)).ok()
+    }
+
     /// Stops a container. A failed hook does not prevent that, and becomes a warning of the replica.
     async fn stop(
         &self,
@@ -166,6 +180,10 @@ impl Executor {
         self.stop(key, id, signal, timeout).await?;
         drop(stopping);
         let _turn = acquire_permit(&self.operations).await?;
+        self.volume_seeds
+            .save_copies(self.files_of(key), id)
+            .await
+            .map_err(|it| lost_files(&*it))?;
         self.past_logs.save(self.engine.as_ref(), key, id, stopped).await;
         let removed = if with_volumes {
             self.engine.remove_with_volumes(id).await
@@ -262,7 +280,10 @@ impl Executor {
         let first_seeds = if spec.labels.contains_key(crate::helpers::LABEL) {
             Default::default()
         } else {
-            self.volume_seeds.sync_before_start(engine, key, &mut spec).await
+            self.volume_seeds
+                .prepare(self.files_of(key), &mut spec)
+                .await
+                .map_err(|it| lost_files(&*it))?
         };
         let id = match engine.create(&spec, &ownership).await {
             Ok(id) => id,
@@ -275,7 +296,7 @@ impl Executor {
             Err(error) => return Err(volumes::creation_error(key, &spec, error)),
         };
 
-        self.volume_seeds.record_copied(key, first_seeds).await;
+        VolumeSeeds::record_copied(self.files_of(key), first_seeds).await;
         self.shares.check(&self.control, engine, key, &spec, &id).await?;
         if role == smr_engine::Role::Main {
             crate::kept_files::restore(&self.control, engine, key, &id).await?;
@@ -443,6 +464,17 @@ impl Executor {
                 Ok(probes::liveness(engine, &id, &target.rendered.liveness).await)
             }
         }
+    }
+}
+
+fn lost_files(error: &(dyn std::error::Error + 'static)) -> ActionError {
+    ActionError {
+        kind: ActionErrorKind::Refused,
+        code: ReasonCode::FilesNotRestored,
+        message: format!(
+            "cannot pass on what the container has written to its mounted files: {}",
+            crate::convert::error_chain(error)
+        ),
     }
 }
 

@@ -52,7 +52,7 @@ pub struct Options {
     pub host: Option<Arc<dyn Host>>,
     /// Storage for the logs of removed containers.
     pub past_logs: PastLogs,
-    /// Records of the files seeded into volumes.
+    /// Syncs the files of projects.
     pub volume_seeds: VolumeSeeds,
     /// Access to other nodes' images, the fallback when no registry provides one.
     pub images: Option<Arc<dyn OtherNodesImages>>,
@@ -125,6 +125,8 @@ impl Agent {
             .clone()
             .run_until_cancelled_owned(past_logs.clone().keep_tidy(control.clone(), disk.space()));
         volume_seeds.retain(controller.statuses().map(|(key, _)| key));
+        let save_copies = volume_seeds.clone().keep_saving(control.clone(), Arc::clone(&engine));
+        let save_copies = stop.clone().run_until_cancelled_owned(save_copies);
 
         let (needed, needed_networks) = watch::channel(BTreeSet::new());
         let (volumes, queries) = watch::channel(VolumeQuery::default());
@@ -201,6 +203,7 @@ impl Agent {
             tokio::spawn(async { follow_networks.await.unwrap_or_default() }),
             tokio::spawn(jobs),
             tokio::spawn(async { tidy_logs.await.unwrap_or_default() }),
+            tokio::spawn(async { save_copies.await.unwrap_or_default() }),
             tokio::spawn(async { monitor_disk.await.unwrap_or_default() }),
             tokio::spawn(monitor::run(engine, messages, stop.clone())),
             tokio::spawn(reconciler.run(desired_rx, stop.clone())),

@@ -314,8 +314,8 @@ impl ControlLoop {
             Message::Warnings { key, warnings } => {
                 self.controller.set_warnings(Timestamp::now(), &key, warnings);
             }
-            Message::SeedsSynced { key, kept } => {
-                self.controller.seeds_synced(Timestamp::now(), &key, kept);
+            Message::SeedsSynced { key, report } => {
+                self.controller.seeds_synced(Timestamp::now(), &key, report);
             }
             Message::SecretsRewritten { key, error } => {
                 self.controller.secrets_rewritten(Timestamp::now(), &key, error);

@@ -28,9 +28,8 @@ pub(crate) enum Message {
     Started(Box<Container>),
     /// Warnings from the creation of a container.
     Warnings { key: ReplicaKey, warnings: Vec<String> },
-    /// A seed sync finished. `kept` holds warnings about skipped files, or is `None` if the sync
-    /// failed.
-    SeedsSynced { key: ReplicaKey, kept: Option<Vec<String>> },
+    /// A seed sync finished. `report` is `None` if it failed.
+    SeedsSynced { key: ReplicaKey, report: Option<smr_model::SyncReport> },
     /// A rewrite of secret files finished.
     SecretsRewritten { key: ReplicaKey, error: Option<String> },
     /// Pull progress.

@@ -1,4 +1,4 @@
-//! A directory with one file per replica, used for seed records.
+//! A directory with one file per replica, in which earlier releases kept their records of seeds.
 
 use std::{
     collections::BTreeSet,

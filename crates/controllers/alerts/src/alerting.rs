@@ -202,6 +202,8 @@ impl ClusterView {
             // One damaged record must not silence all other alerts.
             Err(error) => tracing::debug!(%error, "cannot read the state of the volumes"),
         }
+        self.data
+            .extend(self.replicas.iter().filter_map(smr_operations::DataProblem::file_conflict));
         Ok(())
     }
 }

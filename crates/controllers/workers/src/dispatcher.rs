@@ -59,6 +59,8 @@ struct Workers {
 struct Attached {
     heard: Instant,
     networks: Arc<BTreeSet<String>>,
+    /// Decrypts what it writes.
+    key: Option<Arc<smr_pki::DataKey>>,
     is_edge: bool,
     /// The revision of its last frame with a status.
     status_revision: Revision,

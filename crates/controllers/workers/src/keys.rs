@@ -51,6 +51,7 @@ impl MirrorKeys {
             Some(Kind::Containers | Kind::Configuration | Kind::Resource | Kind::Volume) => {
                 &self.variables
             }
+            None if crate::reencryption::is_file_record(&kv.key) => &self.variables,
             _ => &self.secrets,
         }
     }

@@ -1,7 +1,10 @@
 //! Encrypts the confidential parts of rows with another key: a new data key, or that of a worker.
 
 use serde_json::Value;
-use smr_keyspace::{AUTHORITIES, HISTORY, OBJECTS, RowKey, TABLES, encode, table_of};
+use smr_keyspace::{
+    AUTHORITIES, HISTORY, OBJECTS, REPLICA_FILES, RowKey, SEEDED_FILES, TABLES, encode, table_of,
+};
+use smr_model::FileRecord;
 use smr_pki::{DataKey, ExposeSecret as _, SealedAuthorities};
 use smr_state::{KeyRange, KeyValue, RangeQuery, Txn};
 
@@ -20,7 +23,11 @@ fn replace_encrypted(
 ) -> Option<Vec<u8>> {
     let pointers = table_of(&kv.key).map(|it| it.rules.encrypted).filter(|it| !it.is_empty())?;
     // A history entry is a copy of the object's record.
-    let bound_to = HISTORY.key_of(kv).map_or_else(|| kv.key.clone(), |(key, _)| OBJECTS.path(&key));
+    let bound_to = match HISTORY.key_of(kv) {
+        Some((key, _)) => OBJECTS.path(&key),
+        None if is_file_record(&kv.key) => FileRecord::BINDING.to_owned(),
+        None => kv.key.clone(),
+    };
     let Ok(mut value) = serde_json::from_slice::<Value>(&kv.value) else {
         let whole = str::from_utf8(&kv.value).ok().filter(|_| pointers == [""])?;
         return replace(&bound_to, whole).map(String::into_bytes);
@@ -45,6 +52,25 @@ pub(crate) fn encrypted_for(control: &Control, kv: &KeyValue, key: &DataKey) -> 
         Some(new.unwrap_or_default())
     });
     KeyValue { key: kv.key.clone(), value: value.unwrap_or_else(|| kv.value.clone()), ..*kv }
+}
+
+pub(crate) fn is_file_record(key: &str) -> bool {
+    SEEDED_FILES.contains(key) || REPLICA_FILES.contains(key)
+}
+
+/// Returns a record of files that a worker has encrypted with `key`, under the cluster's key.
+pub(crate) fn adopted_file_record(
+    control: &Control,
+    value: &str,
+    key: Option<&DataKey>,
+) -> Option<String> {
+    let mut record: FileRecord = serde_json::from_str(value).ok()?;
+    if !record.sealed.is_empty() {
+        let plain = key?.decrypt(FileRecord::BINDING, &record.sealed).ok()?;
+        record.sealed =
+            control.data_key().encrypt(FileRecord::BINDING, plain.expose_secret()).ok()?;
+    }
+    serde_json::to_string(&record).ok()
 }
 
 /// Encrypts all rows with the data key in use, as the leader of `term`. Returns whether it found

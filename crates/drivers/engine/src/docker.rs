@@ -415,6 +415,14 @@ impl ContainerEngine for DockerEngine {
         self.is_volume_empty(name).await
     }
 
+    async fn container_files(
+        &self,
+        id: &str,
+        paths: &[String],
+    ) -> Result<BTreeMap<String, VolumeFile>, Error> {
+        self.read_container_files(id, paths).await
+    }
+
     async fn volume_files(
         &self,
         volume: &str,

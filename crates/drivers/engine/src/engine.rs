@@ -231,8 +231,18 @@ pub trait ContainerEngine: ImageStore {
     /// Returns whether a volume is empty. Fails with [`Error::NotFound`] if it is missing.
     async fn volume_is_empty(&self, name: &str) -> Result<bool, Error>;
 
+    /// Reads these absolute paths in a container, which need not run, omitting missing ones.
+    async fn container_files(
+        &self,
+        id: &str,
+        paths: &[String],
+    ) -> Result<BTreeMap<String, VolumeFile>, Error>;
+
     /// Reads these paths in a volume, omitting missing ones. `image` can be any local image. Fails
     /// with [`Error::NotFound`] if the volume is missing.
+    ///
+    /// Here and in the next two methods, `volume` may be a host path. If that is a file, its only path
+    /// is the empty one.
     async fn volume_files(
         &self,
         volume: &str,
@@ -241,6 +251,7 @@ pub trait ContainerEngine: ImageStore {
     ) -> Result<BTreeMap<String, VolumeFile>, Error>;
 
     /// Writes files to a volume, replacing existing ones. Paths are relative to the volume.
+    /// One whose name ends in [`smr_model::KEPT_SUFFIX`] is created, without an owner that would remove it.
     async fn put_volume_files(
         &self,
         volume: &str,

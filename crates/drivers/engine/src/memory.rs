@@ -520,6 +520,17 @@ impl ContainerEngine for MemoryEngine {
         Ok(!world.written.contains(name))
     }
 
+    async fn container_files(
+        &self,
+        id: &str,
+        paths: &[String],
+    ) -> Result<BTreeMap<String, VolumeFile>, Error> {
+        let world = self.world();
+        let files = world.containers.get(id).into_iter().flat_map(|it| &it.spec.files);
+        let found = files.filter(|file| paths.contains(&file.path));
+        Ok(found.map(|it| (it.path.clone(), VolumeFile::Text(it.bytes().into_owned()))).collect())
+    }
+
     async fn volume_files(
         &self,
         volume: &str,

@@ -280,6 +280,11 @@ impl fmt::Debug for ExecRequest {
     }
 }
 
+/// Returns whether files are read from or written to this place only if the engine has such a volume.
+pub(crate) fn must_be_listed(volume: &str) -> bool {
+    !volume.starts_with('/') && !volume.ends_with(smr_model::KEPT_SUFFIX)
+}
+
 /// The entry at a path in a volume.
 #[derive(Clone, PartialEq, Eq)]
 pub enum VolumeFile {

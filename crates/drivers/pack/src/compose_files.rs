@@ -105,6 +105,10 @@ impl Files for ComposeFiles<'_> {
         self.fs.private_directory(path)
     }
 
+    fn owner(&self, path: &Path) -> Option<(u32, u32)> {
+        self.fs.owner(path)
+    }
+
     fn name(&self, path: &Path) -> String {
         let (absolute, as_given) = &self.dir_paths;
         let path = path

@@ -63,6 +63,11 @@ impl FileSystem for Disk {
         (mode & 0o001 == 0).then_some(PrivatePermissions { owner, group, mode })
     }
 
+    fn owner(&self, path: &Path) -> Option<(u32, u32)> {
+        let metadata = fs::metadata(path).ok().filter(|_| !self.is_confined())?;
+        Some((metadata.uid(), metadata.gid()))
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         let paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path()));
         let mut paths = paths.collect::<io::Result<Vec<_>>>()?;

@@ -35,6 +35,11 @@ pub(crate) trait FileSystem {
         None
     }
 
+    /// Returns the user and group of a path, if they are those of the project's author.
+    fn owner(&self, _path: &Path) -> Option<(u32, u32)> {
+        None
+    }
+
     /// Lists the paths in a directory, in byte order of their names.
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
 

@@ -330,8 +330,10 @@ fn addresses(name: &str, node: &str, ports: &[PortMapping]) -> Vec<String> {
 pub(crate) async fn diff(settings: &Settings, args: DiffArgs) -> Outcome {
     let input = ApplyInput::read(settings, &args.source, None).await?;
     let query = ApplyQuery { dry_run: true, ..ApplyQuery::default() };
-    let response = send(settings, &settings.client()?, &input, query).await?;
-    let text = diff_text(&response, args.reveal || settings.printer.is_terminal());
+    let client = settings.client()?;
+    let response = send(settings, &client, &input, query).await?;
+    let mut text = diff_text(&response, args.reveal || settings.printer.is_terminal());
+    text.push_str(&crate::volume::files::conflict_lines(&client, &response).await?);
     settings.printer.text(&text)?;
     Ok(if args.exit_code && !text.is_empty() { exit::REFUSED } else { DONE })
 }

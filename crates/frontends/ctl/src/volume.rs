@@ -1,6 +1,7 @@
 //! `volume`: the locations of replica data, its backups and its copies.
 
 mod backups;
+pub(crate) mod files;
 pub(crate) mod moves;
 pub(crate) mod owners;
 pub(crate) mod project_moves;
@@ -41,6 +42,7 @@ pub(crate) async fn run(settings: &Settings, command: VolumeCommand) -> Outcome 
             }
         }
         VolumeCommand::Discard(args) => moves::discard(settings, args).await,
+        VolumeCommand::Resolve(args) => files::resolve(settings, args).await,
         VolumeCommand::Place(args) => place(settings, args).await,
         VolumeCommand::Forget(args) => forget(settings, args).await,
     }

@@ -123,6 +123,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::LIST_VOLUMES, volumes::list),
         bind(&endpoints::PLACE_VOLUME, volumes::place),
         bind(&endpoints::FORGET_VOLUMES, volumes::forget),
+        bind(&endpoints::RESOLVE_FILES, volumes::resolve),
         bind(&endpoints::LIST_GITOPS, gitops::list),
         bind(&endpoints::GET_GITOPS, gitops::find),
         bind(&endpoints::REQUEST_GITOPS, gitops::request),

@@ -6,7 +6,9 @@
 //! corrects that: `sources` finds each directory, `nodes` sends services to host directories, and
 //! `replicas` sends readers and further replicas to their volumes. `hosts` adds what else needs one node.
 
+mod files;
 mod hosts;
+mod nested;
 mod nodes;
 mod replicas;
 mod seeds;
@@ -78,9 +80,10 @@ impl DeployedProject<'_> {
         });
         let converted: Vec<_> = converted.collect();
         let known = self.find_sources(&converted, &services, is_moving_here);
-        result.directories = self.with_new_sources(&converted, known.clone());
+        let (nested, separate) = self.split_nested(&converted, &known);
+        result.directories = self.with_new_sources(&separate, known.clone());
         let mut reported = BTreeSet::new();
-        for (mount, volume) in &converted {
+        for (mount, volume) in &separate {
             let Some(source) = result.directories.get(&mount.path).cloned() else { continue };
             if volume.kind == VolumeType::Volume
                 && volume.seed.is_empty()
@@ -91,14 +94,16 @@ impl DeployedProject<'_> {
 
             let Some(spec) = services.get_mut(&*mount.service) else { continue };
             let Some(mut redirected) = self.redirect(volume, &source) else { continue };
-            self.keep_root_as_owner(&mount.service, &mut redirected);
+            files::seed_host_path(mount, volume, &mut redirected);
             if reported.insert(&mount.path) {
-                self.report(mount, volume, &source, &mut result);
+                self.report(mount, volume, (&source, redirected.sync_seed), &mut result);
             }
             for it in spec.volumes.iter_mut().filter(|it| it.mount_point == mount.mount_point) {
                 it.clone_from(&redirected);
             }
         }
+        self.mount_nested(&mut services, &nested, &separate, &mut result);
+        self.describe_files(&mut services, mounts);
         self.send_to_directories(&mut services, &converted, &known, &mut result);
         self.replace_volume_objects(definitions, &converted, &mut result);
         self.review_seeds(definitions, mounts, &mut result);
@@ -163,23 +168,12 @@ impl DeployedProject<'_> {
         }
     }
 
-    /// Earlier releases seeded as root whatever the `user`. An unchanged file must change nothing.
-    fn keep_root_as_owner(&self, service: &str, mount: &mut Volume) {
-        let has_owner = |it: &Volume| it.file_info.as_ref().is_some_and(|it| it.owner.is_some());
-        let Some(stored) = self.stored_mount(service, mount) else { return };
-        if has_owner(mount) && !has_owner(stored) && !stored.seed.is_empty() {
-            let info = mount.file_info.take().filter(|it| it.permissions.is_some());
-            mount.file_info =
-                info.map(|it| smr_model::spec::FileInfo { owner: None, group: None, ..it });
-        }
-    }
-
     /// Tells the user if the service does not get the files next to the Compose file.
     fn report(
         &self,
         mount: &DirectoryMount,
         converted: &Volume,
-        source: &DirectorySource,
+        (source, is_synced): (&DirectorySource, bool),
         result: &mut ReusedDirectories,
     ) {
         let is_on_node = converted.kind == VolumeType::Bind;
@@ -195,7 +189,8 @@ impl DeployedProject<'_> {
         let fact = format!("{}: the data of `{}` is in {place}", mount.position, mount.written);
         let here = "`--here` mounts this machine's directory instead, without that data";
         if !is_on_node {
-            result.warnings.push(format!("{fact}, which is mounted; no files are copied there"));
+            let copied = if is_synced { "only changes" } else { "no files" };
+            result.warnings.push(format!("{fact}, which is mounted; {copied} are copied there"));
         } else if matches!(source, DirectorySource::Host { node, .. } if *node != self.this_node) {
             result.refusals.push((fact, format!("apply the project on that machine; {here}")));
         } else {

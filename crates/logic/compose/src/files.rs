@@ -22,6 +22,11 @@ pub trait Files {
         None
     }
 
+    /// Returns the user and group of a path, if they are those of the project's author.
+    fn owner(&self, _path: &Path) -> Option<(u32, u32)> {
+        None
+    }
+
     /// Formats a path for messages.
     fn name(&self, path: &Path) -> String {
         path.display().to_string()

@@ -211,6 +211,17 @@ tables! {
         writers: &[User, Leader, Admin, NodeInKey], worker: Own, encrypted: &[],
         removed_with: None,
     }
+    /// By node and volume name or host path, the project's files there. The row moves with the data.
+    SEEDED_FILES[(u64, Text)]: smr_model::FileRecord = "/smr/seeded-files/" {
+        writers: &[Leader, User, NodeInKey], worker: Own, encrypted: &["/sealed"],
+        removed_with: None,
+    }
+    /// The single files that a replica's containers may write to, and what they have written. That is
+    /// data, so it outlasts its object.
+    REPLICA_FILES[ReplicaKey]: smr_model::FileRecord = "/smr/replica-files/" {
+        writers: &[AnyNode, Leader, User], worker: Own, encrypted: &["/sealed"],
+        removed_with: None,
+    }
     /// Empty. Their revisions serialize the first claims of a volume: see [`volume_claim`].
     VOLUME_CLAIMS[u64]: Raw = "/smr/volume-claim/" {
         writers: &[AnyNode], worker: Nothing, encrypted: &[],

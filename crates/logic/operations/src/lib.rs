@@ -18,6 +18,7 @@ mod machine;
 mod node;
 mod plan;
 mod problems;
+mod project_files;
 mod rows;
 mod set;
 #[cfg(test)]

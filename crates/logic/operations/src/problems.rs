@@ -29,6 +29,22 @@ pub struct DataProblem {
     pub reason: Reason,
 }
 
+impl DataProblem {
+    /// Returns the problem of a replica that has files which both sides have changed.
+    pub fn file_conflict(status: &smr_model::ReplicaStatus) -> Option<Self> {
+        let conflicts = &status.files.as_ref().filter(|it| !it.conflicts.is_empty())?.conflicts;
+        Some(Self {
+            replicas: vec![status.key.clone()],
+            node_id: status.node_id,
+            node: status.node.clone(),
+            source: "files".to_owned(),
+            state: "conflict",
+            since: status.since,
+            reason: Reason::new(ReasonCode::FileConflict, conflicts.join("; ")),
+        })
+    }
+}
+
 /// A problem that stops nothing, and ends when a user accepts it.
 struct Notice {
     state: &'static str,

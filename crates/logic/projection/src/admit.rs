@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use smr_keyspace::{
     COPIES, EVENTS, INVENTORIES, JOB_RUNS, KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, LOCATIONS,
-    MEMBERS, NODE_SETTINGS, NODES, RowKey, STATUSES, SUBNETS, TROUBLES, TRUST, VOLUME_DATA,
-    VOLUME_REMOVALS, VOLUMES, WorkerView, decode, table_of,
+    MEMBERS, NODE_SETTINGS, NODES, REPLICA_FILES, RowKey, SEEDED_FILES, STATUSES, SUBNETS,
+    TROUBLES, TRUST, VOLUME_DATA, VOLUME_REMOVALS, VOLUMES, WorkerView, decode, table_of,
 };
 use smr_mesh::{LinkReport, Pools};
 use smr_model::{
@@ -116,6 +116,14 @@ impl Worker<'_> {
         }
         if let Some((_, source)) = VOLUME_DATA.parse(key).filter(|(node, _)| *node == self.id) {
             return self.admit_data(&VOLUME_DATA.key((self.id, source)), value, txn);
+        }
+        if let Some((_, source)) = SEEDED_FILES.parse(key).filter(|(node, _)| *node == self.id) {
+            return data::admit_files(&SEEDED_FILES.key((self.id, source)), value, txn);
+        }
+        if let Some(replica) = REPLICA_FILES.parse(key)
+            && self.has(&replica)?
+        {
+            return data::admit_files(&REPLICA_FILES.key(&replica), value, txn);
         }
         let Some(value) = value else {
             let owners = [

@@ -92,6 +92,8 @@ impl Part {
         part.inputs.insert(PROJECT_RESTORES.path(group));
         ranges.push(PROJECT_RESTORES.key(group).range());
         ranges.extend(is_assigned.then(|| KEPT_FILES.under((group, name)).range()));
+        // Also for a replica that leaves, whose last writes have yet to be saved.
+        ranges.push(smr_keyspace::REPLICA_FILES.of_service(group, name).range());
         for &(index, generation) in &claim.assigned {
             let replica = ReplicaKey::new(group, name, index);
             let render = || source.references(&replica, generation, node);

@@ -75,6 +75,7 @@ impl Place {
                 .parse(key)
                 .or_else(|| RUNS.parse(key))
                 .or(LOCATIONS.parse(key))
+                .or_else(|| smr_keyspace::REPLICA_FILES.parse(key))
                 .or_else(|| Some(JOB_RUNS.parse(key)?.0))
                 .or_else(|| Some(COPIES.parse(key)?.0))
         };
@@ -85,6 +86,7 @@ impl Place {
                 .find_map(|table| table.parse(key))
                 .or_else(|| Some(VOLUME_DATA.parse(key)?.0))
                 .or_else(|| Some(VOLUME_REMOVALS.parse(key)?.0))
+                .or_else(|| Some(smr_keyspace::SEEDED_FILES.parse(key)?.0))
         };
         Self {
             is_shared: key == AUTHORITIES.as_str(),

@@ -316,6 +316,10 @@ fn container(
     let ulimits =
         smr_model::ulimits(&spec.ulimits).map_err(|e| invalid("ulimits", e.to_string()))?;
 
+    let mounts = mounts(key, at, spec, scope, needs)?;
+    let mut files = files(at, spec, scope)?;
+    let seeds = directories::seeds(key, at, spec, scope, &mut files)?;
+
     Ok(EngineSpec {
         name: String::new(),
         image: spec.image_reference(),
@@ -327,9 +331,9 @@ fn container(
         groups: spec.group_add.clone(),
         labels,
         ports,
-        mounts: mounts(key, at, spec, scope, needs)?,
+        mounts,
         volumes_from: spec.volumes_from.clone(),
-        files: files(at, spec, scope)?,
+        files,
         hidden_names: Default::default(),
         read_only_paths: (spec.resources.iter().filter(|file| file.read_only))
             .map(|file| file.mount_point.clone())
@@ -339,7 +343,10 @@ fn container(
         directories: directories::file_directories(key, at, spec, scope)?,
         secrets: secrets::files(at, spec, scope)?,
         secret_paths: secrets::compose_secret_paths(spec, scope),
-        seeds: directories::seeds(key, at, spec, scope)?,
+        seeds,
+        lasting_paths: (spec.resources.iter().filter(|file| file.keep_changes && !file.read_only))
+            .map(|file| file.mount_point.clone())
+            .collect(),
         network_mode: spec.network_mode.clone(),
         networks: networks(key, spec, scope, needs),
         gateway: String::new(),

@@ -84,7 +84,7 @@ pub const PREFIXES: [&str; 12] = [
 ];
 
 /// Returns a single range that covers all of [`PREFIXES`], so that changes arrive in commit order.
-/// The other keys in the range rarely change.
+/// The other keys in the range rarely change. The controller also needs the records of files among them.
 pub fn watch_range() -> KeyRange {
     spanning(&PREFIXES)
 }

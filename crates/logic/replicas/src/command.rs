@@ -114,7 +114,7 @@ impl Report {
 #[rustfmt::skip]
 fn free_texts(status: &mut ReplicaStatus) -> Vec<&mut String> {
     let ReplicaStatus {
-        reason, warnings, run, past,
+        reason, warnings, files, run, past,
         // The planner has replaced its host paths and its command.
         container: _,
         key: _, node: _, node_id: _, state: _, since: _, ready: _, awaits_peers: _, node_down: _,
@@ -126,6 +126,7 @@ fn free_texts(status: &mut ReplicaStatus) -> Vec<&mut String> {
     } = status;
     let mut texts: Vec<&mut String> = warnings.iter_mut().collect();
     texts.extend(reason.iter_mut().map(|it| &mut it.message));
+    texts.extend(files.iter_mut().flat_map(|it| &mut it.conflicts));
     texts.extend(past.iter_mut().map(|it| &mut it.message));
     texts.extend(run.iter_mut().flat_map(|it| [&mut it.start_error, &mut it.update_error]));
     texts

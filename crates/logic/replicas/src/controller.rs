@@ -207,7 +207,7 @@ impl<R: Records> Controller<R> {
                 let object = service.object();
                 self.dirty.extend(self.state.replicas_of(&object));
                 row.update(&mut self.state.holds, object);
-            } else {
+            } else if !self.file_record_changed(change) {
                 match self.state.cluster.apply(change) {
                     Effect::Nothing => {}
                     Effect::Assigned(replica) => {

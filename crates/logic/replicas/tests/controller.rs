@@ -316,7 +316,7 @@ fn a_seed_sync_waits_for_the_previous_one() {
     assert_eq!(syncs(&mut node), ["sync one"]);
     node.changed(11, &seeded("two"), 1);
     assert_eq!(syncs(&mut node), [""; 0]);
-    node.controller.seeds_synced(node.now, &web(), Some(Vec::new()));
+    node.controller.seeds_synced(node.now, &web(), Some(Default::default()));
     assert_eq!(syncs(&mut node), ["sync two"]);
 }
 

@@ -39,6 +39,7 @@ mod ports;
 mod problem_subject;
 mod project_directories;
 mod project_variables;
+mod project_files;
 mod reason;
 mod redact;
 mod release;
@@ -119,6 +120,9 @@ pub use ports::{
 pub use problem_subject::{ProblemScope, ProblemSubject};
 pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectories};
 pub use project_variables::{AppliedVariables, SealedVariables, UnsetVariable, VariableUse};
+pub use project_files::{
+    FileRecord, FileSide, FileSync, KEPT_SUFFIX, SyncReport, is_data_file, is_placeholder_file,
+};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use reason::{Blame, Reason, ReasonCode};
 pub use redact::{MASK, OMITTED_SECRET, confidential, content_fields, hide_login, redact};

@@ -44,6 +44,15 @@ pub struct DirectoryMount {
     /// Whether it has files on the machine that converted the project.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_files: bool,
+    /// Its executable files, unless all are.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub executable: Vec<String>,
+    /// Its files that not everybody can read. The service has one of its `resources` for each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub private: Vec<String>,
+    /// Its user and group on that machine, if the service could do with them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<(u32, u32)>,
 }
 
 /// A definition has no field for them, and a URL is too short for a large project.

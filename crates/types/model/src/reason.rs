@@ -179,6 +179,8 @@ reason_codes! {
     BackupsShared: Data,
     /// Its directory was deleted, and it runs without the files.
     DirectoryDeleted: Data,
+    /// Both the project and the service have changed a file.
+    FileConflict: Data,
     /// It would start, or has started, on an empty volume in the place of its data.
     EmptyStart: Data,
 

@@ -117,6 +117,9 @@ pub struct EngineSpec {
     /// used for the first time. Not part of the spec hash.
     #[serde(skip)]
     pub seeds: Vec<FileDirectory>,
+    /// Paths of the `files` whose changes pass to the next container. Not part of the spec hash.
+    #[serde(skip)]
+    pub lasting_paths: Vec<String>,
     /// Host paths that entries of `files` and `directories` were copied from, by container path.
     /// The original is mounted instead of the copy as long as it exists. Set only by the node that
     /// the definition was applied at.
@@ -254,6 +257,13 @@ pub struct ContainerFile {
 }
 
 impl ContainerFile {
+    /// Returns this file with another content.
+    #[must_use]
+    pub fn with_bytes(&self, bytes: &[u8]) -> Self {
+        use base64::{Engine, engine::general_purpose::STANDARD};
+        Self { content: STANDARD.encode(bytes), base64: true, path: self.path.clone(), ..*self }
+    }
+
     /// Returns the file's bytes; empty if the content is invalid base64.
     pub fn bytes(&self) -> Cow<'_, [u8]> {
         use base64::{Engine, engine::general_purpose::STANDARD};
@@ -360,6 +370,9 @@ pub struct FileDirectory {
     /// For a seed: the user and group of the volume's directories, unless they are root's.
     #[serde(skip)]
     pub owner: Option<(u32, u32)>,
+    /// For a seed: the owner if both the container's user and the image's directory are root's.
+    #[serde(skip)]
+    pub default_owner: Option<(u32, u32)>,
 }
 
 impl fmt::Debug for ContainerFile {

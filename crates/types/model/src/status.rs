@@ -339,6 +339,9 @@ pub struct ReplicaStatus {
     /// Warnings from the engine when it created the container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// How far the project's files have reached it, if it has any that it can change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<crate::FileSync>,
     /// Token of the last restart request that was carried out.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub restart_token: String,
@@ -483,6 +486,7 @@ impl ReplicaStatus {
             run: None,
             past: Vec::new(),
             warnings: Vec::new(),
+            files: None,
             container: crate::ContainerFacts::default(),
             ports: Vec::new(),
             route_ports: std::collections::BTreeMap::new(),

@@ -496,6 +496,11 @@ endpoints! {
         access: Operator, stale: false, timeout: true,
         query: VolumeForget, body: (), response: Json<VolumeForgotten>;
 
+    /// Choose between the project's and the service's version of files that both have changed.
+    RESOLVE_FILES: Post "/api/v1/files/{group}/{name}",
+        access: Operator, stale: false, timeout: true,
+        query: (), body: Json<FileResolve>, response: Json<FileResolved>;
+
     // Repositories
 
     /// List Git repositories and their sync status.

@@ -126,6 +126,6 @@ pub use variables::{
     ProjectVariable, ProjectVariables, VariableAssignment, VariablesChanged, VariablesPatch,
 };
 pub use volumes::{
-    CopyAction, CopyRequest, CopyView, VolumeForget, VolumeForgotten, VolumeList, VolumePlace,
-    VolumePlaced, VolumeView,
+    CopyAction, CopyRequest, CopyView, FileResolve, FileResolved, VolumeForget, VolumeForgotten,
+    VolumeList, VolumePlace, VolumePlaced, VolumeView,
 };

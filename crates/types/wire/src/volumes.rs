@@ -130,6 +130,28 @@ pub struct VolumePlaced {
     pub items: Vec<VolumeView>,
 }
 
+/// A choice between the project's and the service's version of files.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct FileResolve {
+    /// A file or directory as the conflict names it, or `.` for all.
+    pub path: String,
+    /// The version to use.
+    pub side: smr_model::FileSide,
+}
+
+/// Response to a [`FileResolve`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct FileResolved {
+    /// The files that now have that version.
+    pub resolved: Vec<String>,
+    /// Those whose node has yet to answer. The choice is stored.
+    pub pending: Vec<String>,
+    /// Those that stay as they are, because they could not be saved first.
+    pub refused: Vec<String>,
+}
+
 /// Parameters of `DELETE` [`crate::routes::VOLUMES_OF`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -141,6 +141,10 @@ impl DataHandle<'_> {
     ) -> Result<DeleteResponse, Error> {
         let is_declared = |it: &&LocatedVolume| it.kind == VolumeOrigin::Image;
         let (names, missing) = (self.control.nodes().node_names()?, done.missing.clone());
+        if discards {
+            self.discard_written_files(&[done.deleted.as_slice(), missing.as_slice()].concat())
+                .await?;
+        }
         for (replica, known) in self.replica_volumes()? {
             let object = replica.object();
             if !done.deleted.contains(&object) && !missing.contains(&object) {

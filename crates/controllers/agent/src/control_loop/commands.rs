@@ -128,6 +128,12 @@ impl ControlLoop {
             }
             _ => None,
         };
+        let files = match &action {
+            Action::Start { id, .. } | Action::Resume { id, .. } => {
+                self.controller.seeded_spec_of(&key, id)
+            }
+            _ => None,
+        };
 
         let engine = Arc::clone(&self.deps.engine);
         let (executor, routes) = (Arc::clone(&self.executor), Arc::clone(&self.deps.routes));
@@ -161,6 +167,10 @@ impl ControlLoop {
                     && let Err(error) = engine.write_secrets(&id, &secrets).await
                 {
                     return Outcome::Failed(action_error(&error));
+                }
+                // A restore may have come since its creation. The sync after the start reports the result.
+                if let Some(target) = &files {
+                    executor.sync_files(&key, &target.rendered.main).await;
                 }
                 executor.run(&key, action, &report).await
             };
@@ -218,15 +228,10 @@ impl ControlLoop {
 
     /// Syncs the seeded files in a replica's volumes in the background.
     fn sync_seeds(&self, key: ReplicaKey, spec: EngineSpec) {
-        let (engine, seeds) = (Arc::clone(&self.deps.engine), self.deps.volume_seeds.clone());
-        let messages = self.deps.messages.clone();
+        let (executor, messages) = (Arc::clone(&self.executor), self.deps.messages.clone());
         tokio::spawn(async move {
-            let synced = seeds.sync(engine.as_ref(), &key, &spec, |_| true).await;
-            let kept = synced.inspect_err(|error| {
-                tracing::warn!(replica = %key, error = %error_chain(&**error),
-                    "{key}: failed to update files in its volumes");
-            });
-            let _ = messages.send(Message::SeedsSynced { key, kept: kept.ok() });
+            let report = executor.sync_files(&key, &spec).await;
+            let _ = messages.send(Message::SeedsSynced { key, report });
         });
     }
 

@@ -1,125 +1,296 @@
-//! Decides which seeded files to write or remove: a pure three-way comparison of the last seed, the
-//! new seed and the volume's contents.
+//! Decides what happens to each of a project's files: a pure three-way comparison of the release, the
+//! version that was last settled, and what the volume has.
+//!
+//! A path is *open* while the release differs from the settled version. Only open paths are read, so a
+//! file that only the service changes is never touched.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use smr_engine::VolumeFile;
-use smr_model::{ContainerFile, FileDirectory};
+use smr_model::{ContainerFile, FileSide, is_data_file, is_placeholder_file};
 
-/// The files last seeded into a volume.
+/// How many versions of a file are recognized as the project's.
+const MAX_SHIPPED: usize = 20;
+/// How many deleted paths are remembered for a restore. Each build of a web site adds some.
+const MAX_DELETED: usize = 1024;
+/// The length of a digest, in hex digits.
+const DIGEST_DIGITS: usize = 16;
+
+/// The files of a release, by path.
+pub(super) type Release<'a> = BTreeMap<&'a str, &'a ContainerFile>;
+
+/// What has been shipped to one volume or host path.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct SeededFiles {
-    /// The volume's name on the engine.
+pub(super) struct SeededFiles(BTreeMap<String, History>);
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct History {
+    shipped: Shipped,
+    /// The version that needs nothing more; `None` if that is the file's absence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    settled: Option<Version>,
+    /// When it was settled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at: Option<Timestamp>,
+    /// The version that the release had when smr first saw data that it had not written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_seen: Option<Version>,
+    /// Whether the data has returned to a moment before `at`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_reopened: bool,
+    /// Whether a write has begun, and may have left the file truncated.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_writing: bool,
+}
+
+/// The digests of a file's last versions, oldest first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Shipped(Vec<String>);
+
+/// A digest and a mode.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Version(String, u32);
+
+/// What to do about an open path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Settle,
+    Write,
+    /// Write, after saving what is there.
+    Replace,
+    Delete,
+    /// Leave a file that the release only seems to have deleted.
+    Spare,
+    /// Leave it as it is, with a warning.
+    Skip,
+    /// Leave it open, with a warning: nothing tells which side has changed it.
+    Differs,
+    Conflict,
+}
+
+/// The record of one volume that earlier releases kept in the node's data directory.
+#[derive(Deserialize)]
+pub(super) struct LocalRecord {
     pub(super) volume: String,
-    /// The files, by path.
-    files: BTreeMap<String, File>,
-    /// Files whose write had started and which may be truncated.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    files: BTreeMap<String, LocalFile>,
+    #[serde(default)]
     unfinished: BTreeSet<String>,
-    /// The digests that those writes would have left, by path. Without them, a write that finished
-    /// just before a crash looks like an application change once the seed changes again.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default)]
     written: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// A file's digest and permissions.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct File {
+#[derive(Deserialize)]
+struct LocalFile {
     digest: String,
     mode: u32,
-    uid: u32,
-    gid: u32,
 }
 
-impl File {
-    fn new(file: &ContainerFile) -> Self {
-        let ContainerFile { mode, uid, gid, .. } = *file;
-        Self { digest: digest(&file.bytes()), mode, uid, gid }
+pub(super) fn digest(bytes: &[u8]) -> String {
+    shortened(hex::encode(Sha256::digest(bytes)))
+}
+
+fn shortened(digest: String) -> String {
+    digest.chars().take(DIGEST_DIGITS).collect()
+}
+
+/// Returns the path of the log without which a SQLite database is incomplete.
+pub(super) fn log_of(path: &str) -> Option<String> {
+    is_data_file(path).then(|| format!("{path}-wal"))
+}
+
+impl Shipped {
+    pub(super) fn add(&mut self, digest: String) {
+        self.0.retain(|it| *it != digest);
+        self.0.push(digest);
+        if self.0.len() > MAX_SHIPPED {
+            self.0.remove(0);
+        }
+    }
+
+    pub(super) fn has(&self, bytes: &[u8]) -> bool {
+        self.0.contains(&digest(bytes))
     }
 }
 
-fn digest(bytes: &[u8]) -> String {
-    hex::encode(Sha256::digest(bytes))
-}
-
-/// The files to write and remove, and those kept although their seed changed.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Changes<'a> {
-    pub(super) write: Vec<&'a ContainerFile>,
-    pub(super) remove: Vec<String>,
-    pub(super) kept: Vec<&'a str>,
+impl Version {
+    fn of(file: &ContainerFile) -> Self {
+        Self(digest(&file.bytes()), file.mode)
+    }
 }
 
 impl SeededFiles {
-    pub(super) fn new(volume: &str, seed: &FileDirectory) -> Self {
-        let files = seed.files.iter().map(|file| (file.path.clone(), File::new(file))).collect();
-        Self { volume: volume.to_owned(), files, ..Self::default() }
-    }
-
-    /// Returns a copy that marks these files as being written.
-    pub(super) fn with_unfinished(&self, files: &[ContainerFile]) -> Self {
-        let mut marked = self.clone();
-        for file in files {
-            marked.unfinished.insert(file.path.clone());
-            marked.written.entry(file.path.clone()).or_default().insert(digest(&file.bytes()));
+    /// Returns the record of a volume that was just filled with a release.
+    pub(super) fn filled(release: &Release<'_>, now: Timestamp) -> Self {
+        let mut record = Self::default();
+        for path in record.ship(release) {
+            record.settle(&path, release, now);
         }
-        marked
+        record
     }
 
-    /// Returns whether a sync wrote this content to the path.
-    fn has_written(&self, path: &str, bytes: &[u8]) -> bool {
-        let digest = digest(bytes);
-        self.files.get(path).is_some_and(|file| file.digest == digest)
-            || self.written.get(path).is_some_and(|digests| digests.contains(&digest))
-    }
-
-    /// Returns the sorted paths that need checking: those whose seed changed or whose write was
-    /// interrupted.
-    pub(super) fn changed_paths(&self, seed: &FileDirectory) -> Vec<String> {
-        let current = Self::new(&self.volume, seed).files;
-        let paths: BTreeSet<&String> =
-            self.files.keys().chain(current.keys()).chain(&self.unfinished).collect();
-        let is_changed = |path: &&String| {
-            self.files.get(*path) != current.get(*path) || self.unfinished.contains(*path)
+    /// Returns the first record of data that existed before.
+    pub(super) fn first_seen(release: &Release<'_>) -> Self {
+        let history = |file: &ContainerFile| History {
+            first_seen: Some(Version::of(file)),
+            ..History::default()
         };
-        paths.into_iter().filter(is_changed).cloned().collect()
+        Self(release.iter().map(|(path, file)| ((*path).to_owned(), history(file))).collect())
     }
 
-    /// Computes the changes. A file is overwritten or removed only if it still matches the last
-    /// seed. A new file is written only if its path is free.
-    pub(super) fn changes<'a>(
-        &self,
-        seed: &'a FileDirectory,
-        paths: &'a [String],
-        found: &BTreeMap<String, VolumeFile>,
-    ) -> Changes<'a> {
-        let current: BTreeMap<&str, &ContainerFile> =
-            seed.files.iter().map(|file| (file.path.as_str(), file)).collect();
-        let mut changes = Changes::default();
-        for path in paths {
-            let (last, wanted) = (self.files.get(path), current.get(path.as_str()).copied());
-            let was_interrupted = self.unfinished.contains(path);
-            let is_partial = |bytes: &[u8]| {
-                was_interrupted && wanted.is_some_and(|file| file.bytes().starts_with(bytes))
-            };
-            match (found.get(path), wanted) {
-                (None, Some(file)) if last.is_none() || was_interrupted => changes.write.push(file),
-                (Some(VolumeFile::Text(bytes)), _)
-                    if self.has_written(path, bytes) || is_partial(bytes) =>
-                {
-                    match wanted {
-                        Some(file) => changes.write.push(file),
-                        None => changes.remove.push(path.clone()),
-                    }
-                }
-                (Some(VolumeFile::Text(bytes)), Some(file)) if *file.bytes() == **bytes => {}
-                (_, Some(_)) => changes.kept.push(path),
-                (_, None) => {}
+    pub(super) fn imported(local: LocalRecord, now: Timestamp) -> Self {
+        let mut all = BTreeMap::<String, History>::new();
+        for (path, LocalFile { digest, mode }) in local.files {
+            let (history, digest) = (all.entry(path).or_default(), shortened(digest));
+            history.shipped.add(digest.clone());
+            (history.settled, history.at) = (Some(Version(digest, mode)), Some(now));
+        }
+        for (path, digests) in local.written {
+            let history = all.entry(path).or_default();
+            for digest in digests {
+                history.shipped.add(shortened(digest));
             }
         }
-        changes
+        for path in local.unfinished {
+            all.entry(path).or_default().is_writing = true;
+        }
+        Self(all)
+    }
+
+    /// Reopens what was settled after the moment of the data.
+    pub(super) fn rewind(&mut self, moment: Timestamp) {
+        for history in self.0.values_mut() {
+            history.is_reopened |= history.at.is_some_and(|at| at >= moment);
+        }
+    }
+
+    /// Notes the versions of a release, and returns the open paths.
+    pub(super) fn ship(&mut self, release: &Release<'_>) -> Vec<String> {
+        for path in release.keys() {
+            self.0.entry((*path).to_owned()).or_default();
+        }
+
+        let mut open = Vec::new();
+        for (path, history) in &mut self.0 {
+            let version = release.get(path.as_str()).copied().map(Version::of);
+            if let Some(Version(digest, _)) = &version {
+                history.shipped.add(digest.clone());
+            }
+            if version != history.settled || history.is_reopened || history.is_writing {
+                open.push(path.clone());
+            }
+        }
+        open
+    }
+
+    /// Judges an open path. `found` has it and its [log](log_of), as far as they exist.
+    pub(super) fn judge(
+        &self,
+        path: &str,
+        release: &Release<'_>,
+        found: &BTreeMap<String, VolumeFile>,
+        decision: Option<FileSide>,
+    ) -> Verdict {
+        let Some(history) = self.0.get(path) else { return Verdict::Settle };
+        let has_log = log_of(path).is_some_and(|log| found.contains_key(&log));
+        let is_missing = !found.contains_key(path);
+        let bytes = match found.get(path) {
+            Some(VolumeFile::Text(bytes)) if !has_log => Some(bytes.as_slice()),
+            _ => None,
+        };
+        let is_shipped = bytes.is_some_and(|bytes| history.shipped.has(bytes));
+
+        let Some(wanted) = release.get(path).copied() else {
+            return history.judge_deletion(is_shipped, release);
+        };
+        let (version, content) = (Version::of(wanted), wanted.bytes());
+        if bytes == Some(&*content) {
+            let has_other_mode = history.settled.as_ref().is_some_and(|it| it.1 != version.1);
+            return if has_other_mode { Verdict::Write } else { Verdict::Settle };
+        }
+
+        match decision {
+            Some(FileSide::Service) => return Verdict::Settle,
+            Some(FileSide::Project) if is_missing => return Verdict::Write,
+            // What cannot be read cannot be saved, and so stays.
+            Some(FileSide::Project) if bytes.is_some() => return Verdict::Replace,
+            Some(FileSide::Project) | None => {}
+        }
+
+        let belongs_to_service = is_data_file(path) || is_placeholder_file(path);
+        if history.first_seen.as_ref() == Some(&version) {
+            return if belongs_to_service { Verdict::Settle } else { Verdict::Differs };
+        }
+
+        let may_be_missing = history.settled.is_none() || history.is_reopened || history.is_writing;
+        let is_truncated = history.is_writing && bytes.is_some_and(|it| content.starts_with(it));
+        if is_shipped || is_truncated || (is_missing && may_be_missing) {
+            Verdict::Write
+        } else if history.is_reopened && history.shipped.0.len() == 1 {
+            // The project has never edited it, so the difference is the service's.
+            Verdict::Settle
+        } else if belongs_to_service {
+            Verdict::Skip
+        } else {
+            Verdict::Conflict
+        }
+    }
+
+    pub(super) fn begin_write(&mut self, path: &str) {
+        if let Some(history) = self.0.get_mut(path) {
+            history.is_writing = true;
+        }
+    }
+
+    pub(super) fn settle(&mut self, path: &str, release: &Release<'_>, now: Timestamp) {
+        if let Some(history) = self.0.get_mut(path) {
+            let shipped = std::mem::take(&mut history.shipped);
+            let settled = release.get(path).copied().map(Version::of);
+            *history = History { shipped, settled, at: Some(now), ..History::default() };
+        }
+    }
+
+    /// Settles a path that keeps what it has. If the release lacks it, a restore must not delete it either.
+    pub(super) fn leave(&mut self, path: &str, release: &Release<'_>, now: Timestamp) {
+        self.settle(path, release, now);
+        if !release.contains_key(path) {
+            self.0.remove(path);
+        }
+    }
+
+    /// Forgets the paths that were deleted longest ago.
+    pub(super) fn trim(&mut self, release: &Release<'_>) {
+        let is_deleted =
+            |path: &str, it: &History| it.settled.is_none() && !release.contains_key(path);
+        let deleted = self.0.iter().filter(|(path, it)| is_deleted(path, it));
+        let mut deleted: Vec<_> = deleted.map(|(path, it)| (it.at, path.clone())).collect();
+        deleted.sort();
+
+        for (_, path) in deleted.iter().rev().skip(MAX_DELETED) {
+            self.0.remove(path);
+        }
+    }
+}
+
+impl History {
+    fn judge_deletion(&self, is_shipped: bool, release: &Release<'_>) -> Verdict {
+        // A clean checkout lacks what Git ignores, such as data and keys. That is no request to delete it.
+        let is_clean_checkout =
+            !release.is_empty() && release.keys().all(|path| is_placeholder_file(path));
+        let is_private = self.settled.as_ref().is_some_and(|it| it.1 & 0o004 == 0);
+
+        if is_clean_checkout || self.first_seen.is_some() {
+            Verdict::Spare
+        } else if !is_shipped {
+            Verdict::Settle
+        } else if is_private {
+            Verdict::Skip
+        } else {
+            Verdict::Delete
+        }
     }
 }
 
@@ -127,122 +298,160 @@ impl SeededFiles {
 mod tests {
     use super::*;
 
-    fn seed(files: &[(&str, &str)]) -> FileDirectory {
-        let file = |(path, content): &(&str, &str)| ContainerFile {
-            path: (*path).to_owned(),
-            content: (*content).to_owned(),
+    /// A volume and its record. Files are written as `path=content`, separated by spaces.
+    #[derive(Default)]
+    struct Volume {
+        record: SeededFiles,
+        files: BTreeMap<String, VolumeFile>,
+        seconds: i64,
+    }
+
+    fn files(text: &str) -> Vec<ContainerFile> {
+        let file = |(path, content): (&str, &str)| ContainerFile {
+            path: path.to_owned(),
+            content: content.to_owned(),
+            mode: if path == "key" { 0o600 } else { 0o644 },
             ..ContainerFile::default()
         };
-        FileDirectory { files: files.iter().map(file).collect(), ..FileDirectory::default() }
+        text.split(' ').filter_map(|it| it.split_once('=')).map(file).collect()
     }
 
-    /// Returns the volume's files after a sync, and the paths that were kept.
-    fn after(
-        last: &SeededFiles,
-        now: &FileDirectory,
-        volume: &[(&str, &str)],
-    ) -> (Vec<(String, String)>, Vec<String>) {
-        let text = |text: &str| VolumeFile::Text(text.as_bytes().to_vec());
-        let mut found: BTreeMap<String, VolumeFile> =
-            volume.iter().map(|(path, it)| ((*path).to_owned(), text(it))).collect();
-        let paths = last.changed_paths(now);
-        let changes = last.changes(now, &paths, &found);
-        let kept = changes.kept.iter().map(|path| (*path).to_owned()).collect();
-        found.retain(|path, _| !changes.remove.contains(path));
-        found.extend(changes.write.iter().map(|file| (file.path.clone(), text(&file.content))));
-        let shown = |it: VolumeFile| match it {
-            VolumeFile::Text(bytes) => String::from_utf8(bytes).unwrap_or_default(),
-            VolumeFile::Other => "other".to_owned(),
-        };
-        (found.into_iter().map(|(path, it)| (path, shown(it))).collect(), kept)
+    fn release(files: &[ContainerFile]) -> Release<'_> {
+        files.iter().map(|it| (it.path.as_str(), it)).collect()
     }
 
-    fn owned(files: &[(&str, &str)]) -> Vec<(String, String)> {
-        files.iter().map(|(path, text)| ((*path).to_owned(), (*text).to_owned())).collect()
+    fn entry(file: &ContainerFile) -> (String, VolumeFile) {
+        (file.path.clone(), VolumeFile::Text(file.bytes().into_owned()))
     }
 
-    #[test]
-    fn only_files_that_the_application_did_not_modify_are_updated() {
-        let first =
-            seed(&[("page", "1"), ("settings", "1"), ("old", "1"), ("log", "1"), ("gone", "1")]);
-        let last = SeededFiles::new("data", &first);
-        let now =
-            seed(&[("page", "2"), ("settings", "2"), ("new", "2"), ("theirs", "2"), ("gone", "2")]);
-        let volume = [
-            ("page", "1"),
-            ("settings", "of the application"),
-            ("old", "1"),
-            ("log", "of the application"),
-            ("theirs", "of the application"),
-            ("upload", "of the application"),
-        ];
-        let (files, kept) = after(&last, &now, &volume);
-        let expected = [
-            ("log", "of the application"),
-            ("new", "2"),
-            ("page", "2"),
-            ("settings", "of the application"),
-            ("theirs", "of the application"),
-            ("upload", "of the application"),
-        ];
-        assert_eq!(files, owned(&expected));
-        assert_eq!(kept, ["gone", "settings", "theirs"]);
-    }
-
-    #[test]
-    fn unchanged_files_are_not_read() {
-        let first = seed(&[("a", "1"), ("b", "1")]);
-        let last = SeededFiles::new("data", &first);
-        assert!(last.changed_paths(&first).is_empty());
-        assert_eq!(last.changed_paths(&seed(&[("a", "1"), ("b", "2")])), ["b"]);
-        let mut runnable = first.clone();
-        runnable.files[0].mode = 0o755;
-        assert_eq!(last.changed_paths(&runnable), ["a"], "another mode is a change");
-        assert_eq!(after(&last, &runnable, &[("a", "1")]).1, Vec::<String>::new());
-    }
-
-    #[test]
-    fn an_interrupted_write_is_retried_without_overwriting_application_files() {
-        let first = seed(&[("a", "one"), ("b", "one"), ("c", "one")]);
-        let now = seed(&[("a", "twenty"), ("b", "twenty"), ("c", "twenty")]);
-        let mut last = SeededFiles::new("data", &first);
-        let cut_off = [("a", "twe"), ("c", "theirs")];
-        assert_eq!(
-            after(&last, &now, &cut_off).0,
-            owned(&cut_off),
-            "it could be the application's"
-        );
-        last.unfinished = ["a", "b", "c"].map(str::to_owned).into();
-        let (files, kept) = after(&last, &now, &cut_off);
-        assert_eq!(files, owned(&[("a", "twenty"), ("b", "twenty"), ("c", "theirs")]));
-        assert_eq!(kept, ["c"]);
-        // The change was reverted in the meantime.
-        assert_eq!(last.changed_paths(&first), ["a", "b", "c"]);
-    }
-
-    #[test]
-    fn files_written_just_before_a_crash_follow_the_next_seed() {
-        let second = seed(&[("page", "two"), ("added", "two"), ("edited", "two")]);
-        let third = seed(&[("page", "three"), ("edited", "three")]);
-        let last = SeededFiles::new("data", &seed(&[("page", "one"), ("edited", "one")]))
-            .with_unfinished(&second.files);
-        let volume = [("added", "two"), ("edited", "theirs"), ("page", "two")];
-        let expected = (owned(&[("edited", "theirs"), ("page", "three")]), vec!["edited".into()]);
-        assert_eq!(after(&last, &third, &volume), expected);
-        // The next sync was interrupted too, before it wrote anything.
-        let last = last.with_unfinished(&third.files[..1]);
-        assert_eq!(after(&last, &third, &volume), expected);
-    }
-
-    #[test]
-    fn reapplying_the_same_seed_changes_nothing() {
-        let (first, now) = (seed(&[("a", "1"), ("b", "1")]), seed(&[("a", "2"), ("c", "2")]));
-        let (files, _) = after(&SeededFiles::new("data", &first), &now, &[("a", "1"), ("b", "1")]);
-        let files: Vec<(&str, &str)> =
-            files.iter().map(|(a, b)| (a.as_str(), b.as_str())).collect();
-        // The record was lost, or not written in time.
-        for last in [SeededFiles::new("data", &first), SeededFiles::new("data", &now)] {
-            assert_eq!(after(&last, &now, &files), (owned(&files), Vec::new()));
+    impl Volume {
+        fn with(text: &str) -> Self {
+            let mut volume = Self::default();
+            volume.sync(text, None);
+            volume
         }
+
+        fn set(&mut self, text: &str) {
+            self.files = files(text).iter().map(entry).collect();
+        }
+
+        fn has(&self, text: &str) -> bool {
+            self.files == files(text).iter().map(entry).collect::<BTreeMap<_, _>>()
+        }
+
+        fn now(&mut self) -> Timestamp {
+            self.seconds += 1;
+            Timestamp::from_second(self.seconds).unwrap()
+        }
+
+        /// Returns the verdicts that a user hears of.
+        fn sync(&mut self, text: &str, decision: Option<FileSide>) -> String {
+            let (files, now, mut told) = (files(text), self.now(), Vec::new());
+            let release = release(&files);
+            for path in self.record.ship(&release) {
+                let verdict = self.record.judge(&path, &release, &self.files, decision);
+                match verdict {
+                    Verdict::Write | Verdict::Replace => {
+                        self.files.extend([entry(release[&*path])])
+                    }
+                    Verdict::Delete => drop(self.files.remove(&path)),
+                    _ => {}
+                }
+                if !matches!(verdict, Verdict::Settle | Verdict::Write | Verdict::Delete) {
+                    told.push(format!("{verdict:?} {path}"));
+                }
+                match verdict {
+                    Verdict::Conflict | Verdict::Differs => {}
+                    Verdict::Skip | Verdict::Spare => self.record.leave(&path, &release, now),
+                    _ => self.record.settle(&path, &release, now),
+                }
+            }
+            told.join(", ")
+        }
+    }
+
+    #[test]
+    fn only_files_that_both_sides_have_changed_are_in_conflict() {
+        let mut volume = Volume::with("page=1 both=1 own=1 old=1 left=1 gone=1");
+        volume.set("page=1 both=x own=x old=1 left=x taken=x");
+        let next = "page=2 both=2 own=1 gone=2 new=2 taken=2";
+
+        for _ in 0..2 {
+            assert_eq!(volume.sync(next, None), "Conflict both, Conflict gone, Conflict taken");
+            assert!(volume.has("page=2 both=x own=x left=x new=2 taken=x"));
+        }
+    }
+
+    #[test]
+    fn a_conflict_ends_with_a_rollback_or_a_decision() {
+        let mut volume = Volume::with("a=1");
+        volume.set("a=x");
+        assert_eq!(volume.sync("a=2", None), "Conflict a");
+        assert_eq!(volume.sync("a=1", None), "");
+
+        assert_eq!(volume.sync("a=2", Some(FileSide::Service)), "");
+        assert_eq!(volume.sync("a=2", None), "");
+        assert_eq!(volume.sync("a=3", None), "Conflict a");
+        assert!(volume.has("a=x"));
+
+        assert_eq!(volume.sync("a=3", Some(FileSide::Project)), "Replace a");
+        assert!(volume.has("a=3"));
+    }
+
+    #[test]
+    fn a_restore_brings_back_no_earlier_version_and_keeps_what_the_service_wrote() {
+        let mut volume = Volume::with("passwd=1 old=1 own=1 early=1");
+        volume.sync("passwd=1 old=1 own=1 early=2", None);
+        let moment = volume.now();
+        let last = "passwd=2 own=1 early=2 new=1 late=1";
+        volume.sync(last, None);
+
+        volume.set("passwd=1 old=1 own=x early=x late=x");
+        volume.record.rewind(moment);
+
+        assert_eq!(volume.sync(last, None), "");
+        assert!(volume.has("passwd=2 own=x early=x new=1 late=x"));
+    }
+
+    #[test]
+    fn a_first_record_writes_nothing_and_later_edits_arrive() {
+        let first = "same=1 other=1 missing=1";
+        let record = SeededFiles::first_seen(&release(&files(first)));
+        let mut volume = Volume { record, ..Volume::default() };
+        volume.set("same=1 other=x");
+
+        assert_eq!(volume.sync(first, None), "Differs missing, Differs other");
+        assert!(volume.has("same=1 other=x"));
+        assert_eq!(volume.sync("same=2 other=2 missing=2", None), "Conflict other");
+        assert!(volume.has("same=2 other=x missing=2"));
+    }
+
+    #[test]
+    fn databases_and_private_files_survive_without_a_conflict() {
+        let mut volume = Volume::with("a.db=1 b.db=1 key=1");
+        volume.set("a.db=x b.db=1 b.db-wal=x key=1");
+
+        assert_eq!(volume.sync("a.db=2 b.db=2", None), "Skip a.db, Skip b.db, Skip key");
+        volume.record.rewind(Timestamp::UNIX_EPOCH);
+        volume.sync("a.db=2 b.db=2", None);
+        assert!(volume.files.contains_key("key"));
+        assert_eq!(volume.files["a.db"], VolumeFile::Text(b"x".to_vec()));
+        assert_eq!(volume.files["b.db"], VolumeFile::Text(b"1".to_vec()));
+    }
+
+    #[test]
+    fn an_imported_record_continues_an_interrupted_write() {
+        let one = hex::encode(Sha256::digest(b"one"));
+        let file = serde_json::json!({"digest": one, "mode": 0o644, "uid": 0, "gid": 0});
+        let local = serde_json::json!({
+            "volume": "data", "files": {"a": file, "b": file, "c": file}, "unfinished": ["b", "c"],
+        });
+        let local = serde_json::from_value(local).unwrap();
+        let record = SeededFiles::imported(local, Timestamp::UNIX_EPOCH);
+        let mut volume = Volume { record, ..Volume::default() };
+        volume.set("a=one b=twe c=theirs");
+
+        assert_eq!(volume.sync("a=twenty b=twenty c=twenty", None), "Conflict c");
+        assert!(volume.has("a=twenty b=twenty c=theirs"));
     }
 }

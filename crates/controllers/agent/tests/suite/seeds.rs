@@ -1,9 +1,11 @@
 //! Seeded files are updated with their definitions, without recreating the container.
 
 use smr_agent::VolumeSeeds;
-use smr_engine::{ErrorClass, Operation};
+use smr_engine::{ContainerEngine as _, ErrorClass, Operation, VolumeFile};
+use smr_model::FileSide;
+use smr_wire::FileResolve;
 
-use crate::support::{DEADLINE, Node, containers};
+use crate::support::{DEADLINE, Node, containers, kim};
 
 fn pages(files: &str) -> String {
     format!("kind: resource\nmeta: {{group: shop, name: pages}}\nspec: {{data: {{{files}}}}}\n")
@@ -48,6 +50,55 @@ async fn seeded_volume_files_follow_their_resource_across_a_restart() {
     node.apply(&pages(".gitkeep: only")).await;
     until(&node, ".gitkeep", Some("only")).await;
     assert_eq!(node.engine.volume_text("site", "index").unwrap(), "three");
+}
+
+async fn until_conflicts(node: &Node, count: usize) {
+    let is_met = |it: &smr_model::FileSync| !it.is_pending && it.conflicts.len() == count;
+    node.until("the conflicts", |all| all.values().any(|it| it.files.as_ref().is_some_and(is_met)))
+        .await;
+}
+
+#[tokio::test]
+async fn a_conflict_lasts_until_it_is_resolved_and_a_restore_reopens_the_file() {
+    let node = Node::start().await;
+    let volume =
+        "volumes: [{type: volume, name: site, mountPoint: /site, seed: pages, syncSeed: true}]";
+    node.apply(&pages("passwd: one")).await;
+    node.apply(&containers("web", "1", 1, volume)).await;
+    until_conflicts(&node, 0).await;
+
+    node.engine.write_to_volume("site", "passwd", "mine");
+    node.apply(&pages("passwd: two")).await;
+    until_conflicts(&node, 1).await;
+    assert_eq!(node.engine.volume_text("site", "passwd").unwrap(), "mine");
+
+    let request = FileResolve { path: "passwd".to_owned(), side: FileSide::Project };
+    let done = node.control.data().resolve_files("shop", "web", &request, &kim()).await.unwrap();
+    assert_eq!(done.resolved, ["passwd"]);
+    assert_eq!(node.engine.volume_text("site", "passwd").unwrap(), "two");
+    until_conflicts(&node, 0).await;
+
+    node.engine.write_to_volume("site", "passwd", "one");
+    let moment = jiff::Timestamp::UNIX_EPOCH;
+    let data = node.control.data();
+    data.store_decision("restore", |plan| plan.reopen_files(&["site"], moment)).await.unwrap();
+    until(&node, "passwd", Some("two")).await;
+}
+
+#[tokio::test]
+async fn what_a_container_writes_to_a_mounted_file_passes_to_the_next_one() {
+    let node = Node::start().await;
+    let file = "resources: [{group: shop, name: pages, key: a, mountPoint: /a, keepChanges: true}]";
+    node.apply(&pages("a: one")).await;
+    node.apply(&containers("web", "1", 1, file)).await;
+    until_conflicts(&node, 0).await;
+    node.engine.write_to_container(&node.id("shop-web-1"), "/a", "mine");
+
+    node.apply(&pages("a: two")).await;
+    until_conflicts(&node, 1).await;
+
+    let found = node.engine.container_files(&node.id("shop-web-1"), &["/a".to_owned()]).await;
+    assert_eq!(found.unwrap()["/a"], VolumeFile::Text(b"mine".to_vec()));
 }
 
 #[tokio::test]

@@ -161,6 +161,7 @@ impl Feeds {
         let attached = Attached {
             heard: Instant::now(),
             networks: Arc::clone(view.networks()),
+            key: keys.combined().ok().map(Arc::new),
             is_edge: view.is_edge(),
             status_revision: previous.or(departed).unwrap_or(0),
             applied: 0,

@@ -13,7 +13,10 @@ use smr_state::Revision;
 use tokio::time::Instant;
 
 use super::{Command, Dispatcher, Keyspace, unavailable};
-use crate::protocol::{Reply, Request, Status, encode};
+use crate::{
+    protocol::{Reply, Request, Status, encode},
+    reencryption::{adopted_file_record, is_file_record},
+};
 
 /// The most volumes in the record of one replica.
 const MAX_VOLUMES: usize = 256;
@@ -83,7 +86,16 @@ impl Dispatcher {
         })
     }
 
-    async fn write(&self, member: &Member, write: Write) -> Result<Reply, Error> {
+    async fn write(&self, member: &Member, mut write: Write) -> Result<Reply, Error> {
+        let key = self.workers.lock().get(&member.id).and_then(|it| it.key.clone());
+        for (_, value) in write.rows.iter_mut().filter(|(row, _)| is_file_record(row)) {
+            let Some(text) = value else { continue };
+            let Some(adopted) = adopted_file_record(&self.control, text, key.as_deref()) else {
+                return Ok(refused("its manager cannot decrypt this record of files"));
+            };
+            *text = adopted;
+        }
+
         let admitted = {
             let networks = self.workers.lock().get(&member.id).map(|it| Arc::clone(&it.networks));
             let worker = Worker {

@@ -18,7 +18,7 @@ use bollard::{
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
-use smr_model::{EngineSpec, EngineState, Mount};
+use smr_model::{EngineSpec, EngineState};
 
 use super::{
     DockerEngine,
@@ -31,7 +31,6 @@ use super::{
     failure::{OperationContext, is_status},
     file_volume::{FILES_LABEL, is_helper},
     files,
-    mounts::is_seeded,
     secrets::SECRETS_LABEL,
     sysctls::move_sysctls_to_endpoint,
 };
@@ -361,22 +360,7 @@ impl DockerEngine {
                 Err(error) => return Err(self.classify(context, error)),
             }
         }
-        for seed in &spec.seeds {
-            let is_new = |mount: &&Mount| is_seeded(spec, mount) && mount.target == seed.target;
-            let Some(mount) = spec.mounts.iter().find(is_new) else { continue };
-            if !self.is_empty(context, id, &seed.target).await? {
-                continue;
-            }
-            if mount.read_only {
-                // The mount is read-only in this container, so write through a helper container.
-                self.seed_volume(&mount.source, &spec.image, seed).await?;
-            } else {
-                let archive =
-                    files::seed_archive(&seed.target, &self.owned_seed(context, id, seed).await?);
-                let archive = archive.map_err(|e| context.refused(e.to_string()))?;
-                self.upload(context, id, "/", archive).await?;
-            }
-        }
+        self.seed_new_volumes(context, id, spec).await?;
         if spec.files.is_empty() {
             return Ok(());
         }

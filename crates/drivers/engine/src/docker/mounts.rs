@@ -33,10 +33,14 @@ pub(super) fn mounts(spec: &EngineSpec, replica: &str) -> Option<Vec<api::Mount>
         let of_image = mount.kind == MountKind::Volume
             && mount.source.strip_prefix(replica).is_some_and(|rest| rest.starts_with('.'));
         let labels = HashMap::from([(IMAGE_VOLUME.to_owned(), replica.to_owned())]);
+        // While such a volume is empty, the engine would give it to the owner of the image's directory.
+        let has_owner =
+            spec.seeds.iter().any(|it| it.target == mount.target && it.default_owner.is_some());
         let volume = MountVolumeOptions {
             labels: of_image.then_some(labels),
             // A seeded volume must not be initialized from the image.
-            no_copy: (mount.no_copy || (!of_image && is_seeded(spec, mount))).then_some(true),
+            no_copy: (mount.no_copy || has_owner || (!of_image && is_seeded(spec, mount)))
+                .then_some(true),
             subpath: Some(mount.subdirectory.clone()).filter(|path| !path.is_empty()),
             ..Default::default()
         };

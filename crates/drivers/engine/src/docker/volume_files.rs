@@ -5,7 +5,10 @@
 
 use std::{collections::BTreeMap, io::Read as _};
 
-use bollard::query_parameters::DownloadFromContainerOptionsBuilder;
+use bollard::{
+    models::{Mount as ApiMount, MountType},
+    query_parameters::DownloadFromContainerOptionsBuilder,
+};
 use futures_util::TryStreamExt as _;
 use smr_model::ContainerFile;
 
@@ -15,7 +18,11 @@ use super::{
     file_volume::{MOUNT_POINT, new_name, volume_mount},
     files,
 };
-use crate::{error::Error, types::VolumeFile};
+use crate::{
+    error::Error,
+    reference::is_name,
+    types::{VolumeFile, must_be_listed},
+};
 
 /// Larger files are not read.
 const MAX_FILE_BYTES: usize = 1 << 20;
@@ -23,13 +30,52 @@ const MAX_FILE_BYTES: usize = 1 << 20;
 const TAR_OVERHEAD_BYTES: usize = 64 << 10;
 
 fn helper_path(path: &str) -> String {
-    format!("{MOUNT_POINT}/{path}")
+    if path.is_empty() { MOUNT_POINT.to_owned() } else { format!("{MOUNT_POINT}/{path}") }
+}
+
+/// Returns the helper's mount of a volume or host path.
+fn helper_mount(source: &str) -> ApiMount {
+    if source.starts_with('/') {
+        ApiMount { typ: Some(MountType::BIND), volume_options: None, ..volume_mount(source) }
+    } else {
+        volume_mount(source)
+    }
 }
 
 impl DockerEngine {
     /// Fails if the volume does not exist, because mounting it would create it.
     async fn require_volume(&self, context: &OperationContext, name: &str) -> Result<(), Error> {
-        self.find_volume(name).await?.map(|_| ()).ok_or_else(|| context.not_found())
+        if must_be_listed(name) && self.find_volume(name).await?.is_none() {
+            return Err(context.not_found());
+        }
+        Ok(())
+    }
+
+    async fn open_files(
+        &self,
+        context: &OperationContext,
+        source: &str,
+        image: &str,
+    ) -> Result<String, Error> {
+        self.require_volume(context, source).await?;
+        self.create_mount_helper(context, &new_name(), image, vec![helper_mount(source)]).await
+    }
+
+    pub(super) async fn read_container_files(
+        &self,
+        id: &str,
+        paths: &[String],
+    ) -> Result<BTreeMap<String, VolumeFile>, Error> {
+        let context = OperationContext::container("read files from", id);
+        if !is_name(id) {
+            return Err(context.refused("invalid container name"));
+        }
+
+        let mut found = BTreeMap::new();
+        for path in paths {
+            found.extend(self.read_file(&context, id, path).await?.map(|it| (path.clone(), it)));
+        }
+        Ok(found)
     }
 
     pub(super) async fn read_volume_files(
@@ -39,8 +85,7 @@ impl DockerEngine {
         paths: &[String],
     ) -> Result<BTreeMap<String, VolumeFile>, Error> {
         let context = OperationContext::volume("read files from", volume);
-        self.require_volume(&context, volume).await?;
-        let helper = self.create_volume_helper(&context, volume, image).await?;
+        let helper = self.open_files(&context, volume, image).await?;
         let read = async {
             let mut found = BTreeMap::new();
             for path in paths {
@@ -98,6 +143,12 @@ impl DockerEngine {
         image: &str,
         files: &[ContainerFile],
     ) -> Result<(), Error> {
+        if let [file] = files
+            && file.path.is_empty()
+        {
+            return self.overwrite_host_file(volume, image, file).await;
+        }
+
         // The application owns the volume, and has to be able to change these files too.
         let archive = |owner: Option<(u32, u32)>| {
             let place = |it: &ContainerFile| {
@@ -127,8 +178,7 @@ impl DockerEngine {
         archive: impl FnOnce(Option<(u32, u32)>) -> std::io::Result<Vec<u8>>,
     ) -> Result<(), Error> {
         let context = OperationContext::volume("write files to", volume);
-        self.require_volume(&context, volume).await?;
-        let helper = self.create_volume_helper(&context, volume, image).await?;
+        let helper = self.open_files(&context, volume, image).await?;
         let written = async {
             let owner = first_owner(&self.archive_head(&context, &helper, MOUNT_POINT).await?);
             let archive = archive(owner).map_err(|error| context.refused(error.to_string()))?;
@@ -150,21 +200,56 @@ impl DockerEngine {
         self.require_volume(&context, volume).await?;
         let words = ["rm", "-f", "--"].map(str::to_owned).into_iter();
         let command = words.chain(paths.iter().map(|path| helper_path(path))).collect();
-        let mounts = vec![volume_mount(volume)];
-        let helper = self.create_helper(&context, &new_name(), image, mounts, command).await?;
+        self.run_on_files(&context, volume, image, command, None).await
+    }
+
+    /// An upload would make a new file, while running containers keep the old one mounted. The image's
+    /// `dd` writes in place, which also keeps the owner and the mode.
+    async fn overwrite_host_file(
+        &self,
+        path: &str,
+        image: &str,
+        file: &ContainerFile,
+    ) -> Result<(), Error> {
+        const STAGED: &str = "/smr-staged";
+        let context = OperationContext::volume("write to", path);
+        let staged = files::archive(&[ContainerFile { path: STAGED.to_owned(), ..file.clone() }]);
+        let staged = staged.map_err(|error| context.refused(error.to_string()))?;
+
+        let command = vec!["dd".to_owned(), format!("if={STAGED}"), format!("of={MOUNT_POINT}")];
+        self.run_on_files(&context, path, image, command, Some(staged)).await
+    }
+
+    /// Runs a command in a helper container that has `source` mounted and `archive` unpacked.
+    async fn run_on_files(
+        &self,
+        context: &OperationContext,
+        source: &str,
+        image: &str,
+        command: Vec<String>,
+        archive: Option<Vec<u8>>,
+    ) -> Result<(), Error> {
+        let program = command.first().cloned().unwrap_or_default();
+        let mounts = vec![helper_mount(source)];
+        let helper = self.create_helper(context, &new_name(), image, mounts, command).await?;
         let limit = self.connection.limits.write;
         let run = async {
+            if let Some(archive) = archive {
+                self.upload(context, &helper, "/", archive).await?;
+            }
             self.start_container(&helper).await?;
             match tokio::time::timeout(limit, self.wait_for(&helper, "not-running")).await {
                 Ok(Ok(0)) => Ok(()),
-                Ok(Ok(code)) => Err(context.refused(format!("`rm` exited with code {code}"))),
+                Ok(Ok(code)) => {
+                    Err(context.refused(format!("`{program}` exited with code {code}")))
+                }
                 Ok(Err(error)) => Err(error),
                 Err(_) => Err(context.timeout(limit)),
             }
         };
-        let removed = run.await;
+        let ended = run.await;
         self.remove_helper(&helper).await;
-        removed
+        ended
     }
 }
 
@@ -178,7 +263,7 @@ fn has_only_directories(archive: &[u8]) -> bool {
 }
 
 /// Returns the owner of the first entry of an archive.
-fn first_owner(archive: &[u8]) -> Option<(u32, u32)> {
+pub(super) fn first_owner(archive: &[u8]) -> Option<(u32, u32)> {
     let mut archive = tar::Archive::new(archive);
     let entry = archive.entries().ok()?.next()?.ok()?;
     Some((entry.header().uid().ok()?.try_into().ok()?, entry.header().gid().ok()?.try_into().ok()?))

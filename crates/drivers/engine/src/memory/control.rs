@@ -210,6 +210,15 @@ impl MemoryEngine {
         files.insert(path.to_owned(), text.as_bytes().to_vec());
     }
 
+    /// Changes a file that was copied into a container, as its program would.
+    pub fn write_to_container(&self, id: &str, path: &str, text: &str) {
+        let mut world = self.world();
+        let files = world.containers.get_mut(id).into_iter().flat_map(|it| &mut it.spec.files);
+        for file in files.filter(|file| file.path == path) {
+            *file = file.with_bytes(text.as_bytes());
+        }
+    }
+
     /// Adds a running container that smr did not create.
     pub fn add_foreign(&self, name: &str, image: &str) -> String {
         let mut world = self.world();

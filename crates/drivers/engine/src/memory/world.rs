@@ -133,7 +133,7 @@ impl World {
         &mut self,
         volume: &str,
     ) -> Result<&mut BTreeMap<String, Vec<u8>>, Error> {
-        if !self.volumes.contains_key(volume) {
+        if crate::types::must_be_listed(volume) && !self.volumes.contains_key(volume) {
             return Err(Error::NotFound { what: format!("volume `{volume}`"), source: None });
         }
         Ok(self.files.entry(volume.to_owned()).or_default())

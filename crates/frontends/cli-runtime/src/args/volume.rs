@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use super::{OutputArg, ReplicaArg};
 
@@ -37,6 +37,13 @@ pub enum VolumeCommand {
     Failover(super::VolumeFailoverArgs),
     /// Delete a copy of a volume, such as the old one after a move
     Discard(super::VolumeDiscardArgs),
+    /// Choose between the project's and the service's version of a file that both have changed
+    #[command(
+        after_help = "A version of the service is saved in the volume NAME.smr.kept on its node before it is replaced.\n\n\
+        Examples:\n  smrctl volume resolve shop/web passwd --use project\n  smrctl volume resolve shop/web . --use service      \
+        # all files, until their next edit"
+    )]
+    Resolve(VolumeResolveArgs),
     /// Declare which node holds the data of a volume
     #[command(
         after_help = "Replicas waiting for the volume are scheduled on that node, as are replicas whose data \
@@ -81,6 +88,31 @@ pub struct VolumeTargetAddArgs {
     /// File with variables for restic as `KEY=VALUE`, such as `AWS_ACCESS_KEY_ID`
     #[arg(long, value_name = "FILE")]
     pub env_file: Option<PathBuf>,
+}
+
+/// Arguments of `volume resolve`.
+#[derive(Debug, Args)]
+pub struct VolumeResolveArgs {
+    /// The service, as PROJECT/NAME
+    #[arg(value_name = "SERVICE", value_parser = super::target)]
+    pub service: smr_model::ObjectRef,
+    /// A file or directory as the conflict names it, or `.` for all
+    #[arg(value_name = "PATH")]
+    pub path: String,
+    /// The version to use
+    #[arg(long = "use", value_name = "VERSION", value_enum)]
+    pub side: FileVersion,
+    #[command(flatten)]
+    pub output: OutputArg,
+}
+
+/// Whose version of a file to use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum FileVersion {
+    /// The one that was applied
+    Project,
+    /// The one that the service has
+    Service,
 }
 
 /// Arguments of `volume place`.

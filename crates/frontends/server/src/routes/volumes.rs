@@ -3,7 +3,8 @@
 use axum::extract::State;
 use serde::Deserialize;
 use smr_wire::{
-    CopyRequest, CopyView, VolumeForget, VolumeForgotten, VolumeList, VolumePlace, VolumePlaced,
+    CopyRequest, CopyView, FileResolve, FileResolved, VolumeForget, VolumeForgotten, VolumeList,
+    VolumePlace, VolumePlaced,
 };
 
 use crate::{
@@ -20,6 +21,13 @@ pub(super) struct ReplicaPath {
     replica: String,
 }
 
+/// Path parameters that identify a service.
+#[derive(Debug, Deserialize)]
+pub(super) struct ServicePath {
+    group: String,
+    name: String,
+}
+
 pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<VolumeList>, Failure> {
     Ok(Json(control.data().volumes_with_backups().await?))
 }
@@ -31,6 +39,17 @@ pub(super) async fn place(
 ) -> Result<Json<VolumePlaced>, Failure> {
     let actor = caller.actor();
     let done = api.control.data().place_volume(&request, &actor);
+    Ok(Json(done.await?))
+}
+
+pub(super) async fn resolve(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(ServicePath { group, name }): Path<ServicePath>,
+    Json(request): Json<FileResolve>,
+) -> Result<Json<FileResolved>, Failure> {
+    let actor = caller.actor();
+    let done = api.control.data().resolve_files(&group, &name, &request, &actor);
     Ok(Json(done.await?))
 }
 

@@ -63,6 +63,12 @@ impl Converter<'_> {
             Entry::Missing | Entry::Other => false,
         };
 
+        let (executable, private) = self.special_files(&path.path);
+        // Without capabilities, root cannot write to what others own. A rootless engine has no larger ids.
+        let is_capable = self.project.services.get(name).is_some_and(|it| it.cap_drop.is_none());
+        let owner = self.files.owner(&path.path);
+        let owner = owner.filter(|(user, group)| is_capable && *user.max(group) <= 0xffff);
+
         self.directory_mounts.entry(service.clone()).or_default().push(DirectoryMount {
             group: self.group.clone(),
             service,
@@ -72,7 +78,27 @@ impl Converter<'_> {
             position: format!("{}:{}:{}", at.source.name, at.line, at.column),
             ignored,
             has_files,
+            executable,
+            private,
+            owner,
         });
+    }
+
+    /// Returns the executable files of a directory, unless all are, and its private files.
+    fn special_files(&self, directory: &Path) -> (Vec<String>, Vec<String>) {
+        if !matches!(self.files.entry(directory), Entry::Directory(_)) {
+            return (Vec::new(), Vec::new());
+        }
+        let listing = self.directories.list_files(directory, self.files);
+        let Ok(found) = &*listing else { return (Vec::new(), Vec::new()) };
+
+        let is_mixed = found.iter().any(|it| !it.executable);
+        let executable = found.iter().filter(|it| is_mixed && it.executable);
+        let private = found.iter().filter(|it| it.private.is_some());
+        (
+            executable.map(|it| it.path.clone()).collect(),
+            private.map(|it| it.path.clone()).collect(),
+        )
     }
 
     /// An override file for development often mounts the source over the build. Most other
@@ -165,11 +191,11 @@ impl Converter<'_> {
         if let Some((volume, _)) = self.directory_volumes.get(&path.path) {
             return volume.clone();
         }
-        // Mounting a part of a volume needs Docker 26.
+        // The node that receives a project joins these, because only it knows which volumes exist.
         let outer = path.path.ancestors().find_map(|it| self.directory_volumes.get(it));
         let next = self.directory_volumes.range(path.path.clone()..).next();
         let inner = next.filter(|(it, _)| it.starts_with(&path.path)).map(|(_, it)| it);
-        if let Some((_, other)) = outer.or(inner) {
+        if let Some((_, other)) = outer.or(inner).filter(|_| self.convert_options.is_standalone) {
             let message = format!(
                 "`{}` and `{other}` become separate volumes, so files written to one do not appear in the other",
                 path.written

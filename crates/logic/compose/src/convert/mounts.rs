@@ -35,7 +35,7 @@ pub(super) enum Destination {
     /// A read-only directory. Other nodes get a copy.
     Files { executable: bool, private: Vec<(String, PrivatePermissions)> },
     /// A writable directory, converted to a volume that is seeded with its contents.
-    Volume { is_empty: bool, executable: bool },
+    Volume { is_empty: bool, executable: bool, private: Vec<(String, PrivatePermissions)> },
     /// A path that cannot be provided in a cluster, with the reason and a hint.
     Refused(String, &'static str),
 }
@@ -68,8 +68,7 @@ pub(super) fn destination(
                 );
             }
 
-            let extension = path.written.rsplit('.').next().unwrap_or_default();
-            let is_data = size == 0 || ["db", "sqlite", "sqlite3", "log"].contains(&extension);
+            let is_data = size == 0 || smr_model::is_data_file(&path.written);
             // Private application state, such as `acme.json`. A copy elsewhere would be stale.
             if private.is_some() && local && !mount.is_read_only() {
                 return Destination::Host { is_data: true };
@@ -99,15 +98,8 @@ pub(super) fn destination(
                     Destination::Files { executable, private }
                 } else if local {
                     Destination::Host { is_data: true }
-                } else if let Some((file, _)) = private.first() {
-                    let why = format!(
-                        "`{name}/{file}` is private, but any cluster user with the viewer role could read its copy"
-                    );
-                    let hint = "mount the directory with `:ro`, declare the file in `secrets`, or apply from a node, \
-                        where the directory is mounted directly";
-                    Destination::Refused(why, hint)
                 } else {
-                    Destination::Volume { is_empty: found.is_empty(), executable }
+                    Destination::Volume { is_empty: found.is_empty(), executable, private }
                 }
             }
             Err(why) => {
@@ -128,7 +120,7 @@ pub(super) fn destination(
             if local {
                 Destination::Host { is_data: true }
             } else {
-                Destination::Volume { is_empty: true, executable: false }
+                Destination::Volume { is_empty: true, executable: false, private: Vec::new() }
             }
         }
         Entry::Other => {
@@ -400,18 +392,11 @@ impl<'p> Converter<'p> {
                         map = with_executable_mode(map.with("mountPoint", target), executable);
 
                         self.report_copied_directory(name, mount, &path);
-
-                        for (inner, private) in private {
-                            let written = format!("{}/{inner}", path.written);
-                            let (path, private) = (path.path.join(&inner), Some(private));
-                            let file = ProjectFile { path: &path, written: &written, private };
-                            let target = format!("{}/{inner}", target.trim_end_matches('/'));
-                            let map = self.project_file(&file, &target, false, mount);
-                            fields.resources.push((map.into(), Some(mount.location.clone())));
-                        }
+                        self.private_files(mount, &path, private, fields);
                     }
-                    Destination::Volume { is_empty, executable } => {
+                    Destination::Volume { is_empty, executable, private } => {
                         map = self.directory_mount(name, mount, &path, is_empty, executable);
+                        self.private_files(mount, &path, private, fields);
                     }
                     Destination::Refused(why, hint) => {
                         return self.error(name, "volumes", &mount.location, &why, hint);
@@ -427,6 +412,24 @@ impl<'p> Converter<'p> {
 
         let map = self.bind_options(name, mount, is_host_path, map);
         fields.volumes.push((map.into(), Some(mount.location.clone())));
+    }
+
+    /// Adds the private files of a mounted directory, each from a `secret`.
+    fn private_files(
+        &mut self,
+        mount: &Located<Mount>,
+        directory: &FilePath,
+        private: Vec<(String, PrivatePermissions)>,
+        fields: &mut Fields,
+    ) {
+        for (inner, private) in private {
+            let written = format!("{}/{inner}", directory.written);
+            let (path, private) = (directory.path.join(&inner), Some(private));
+            let file = ProjectFile { path: &path, written: &written, private };
+            let target = format!("{}/{inner}", mount.target().trim_end_matches('/'));
+            let map = self.project_file(&file, &target, false, mount);
+            fields.resources.push((map.into(), Some(mount.location.clone())));
+        }
     }
 
     /// Reports the changes to a read-only directory that its copies do not show.

@@ -106,7 +106,12 @@ impl DeployedProject<'_> {
             };
 
             let is_local = !copy.host_path.is_empty();
+            // The `resource` of a private file only points to its `secret`, and so is no seed.
+            let (seed, seed_key) =
+                if copy.raw && !is_local { (copy.name, copy.key) } else { Default::default() };
             spec.volumes.push(Volume {
+                seed,
+                seed_key,
                 kind: if is_local { VolumeType::Bind } else { VolumeType::Volume },
                 host_path: copy.host_path,
                 mount_point: copy.mount_point,
@@ -125,7 +130,7 @@ impl DeployedProject<'_> {
     }
 
     /// Returns the recorded directories, except those whose volume or node has been removed.
-    fn recorded(&self) -> ProjectDirectories {
+    pub(super) fn recorded(&self) -> ProjectDirectories {
         let all = self.directories.clone().into_iter().flatten();
         all.map(|(path, it)| (path, self.relocated(it))).filter(|(_, it)| self.exists(it)).collect()
     }

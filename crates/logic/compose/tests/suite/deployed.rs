@@ -152,7 +152,12 @@ fn a_file_that_a_service_writes_on_a_node_becomes_a_copy_only_with_ro() {
     for site in [LAPTOP, NODE] {
         let warnings = it.apply(site, &web(""));
         assert_eq!(warnings.contains("the data of `./acme.json` is in"), site == LAPTOP);
-        assert_eq!(*it.service("web"), before);
+        let mut web = it.service("web").clone();
+        let file = &mut web.volumes[0];
+        assert_eq!(std::mem::take(&mut file.sync_seed), site == LAPTOP, "edits are sent to it");
+        file.seed.clear();
+        file.seed_key.clear();
+        assert_eq!(web, before);
     }
 
     it.apply(LAPTOP, &web(":ro"));
@@ -221,14 +226,31 @@ fn a_reader_follows_the_volume_even_without_its_writer() {
 }
 
 #[test]
-fn nested_directories_are_reported_in_either_order() {
-    for (mounts, is_nested) in
-        [("./a:/a, ./a/b:/b", true), ("./a/b:/b, ./a:/a", true), ("./ab:/b, ./a:/a", false)]
+fn nested_directories_share_a_volume_and_a_node_unless_both_exist() {
+    let file = |first: &str, second: &str| {
+        format!(
+            "one: {{image: a, volumes: ['{first}:/m']}}, two: {{image: a, volumes: ['{second}:/m']}}"
+        )
+    };
+    for (text, inner, outer) in
+        [(file("./a", "./a/b"), "two", "one"), (file("./a/b", "./a"), "one", "two")]
     {
-        let said =
-            Cluster::default().apply(LAPTOP, &format!("db: {{image: a, volumes: [{mounts}]}}"));
-        assert_eq!(said.contains("become separate volumes"), is_nested, "{said}");
+        let mut it = Cluster::with(LAPTOP, &text);
+        let before = it.objects.clone();
+        it.apply(LAPTOP, &text);
+        assert_eq!(it.objects, before);
+
+        assert_eq!(it.source(inner), it.source(outer));
+        assert_eq!(it.service(inner).volumes[0].subdirectory, "b");
+        let affinity = &it.service(inner).placement.as_ref().unwrap().affinity;
+        assert_eq!(*affinity, [format!("containers/shop/{outer}")]);
+        assert_eq!(it.deployed(1).volumes.keys().filter(|name| **name != "files").count(), 1);
     }
+
+    let mut it = Cluster::with(LAPTOP, &file("./ab", "./a/b"));
+    assert!(it.apply(LAPTOP, &file("./a", "./a/b")).contains("are separate volumes"));
+    assert_eq!(it.source("two"), "two-a-b");
+
     let mut it = Cluster::with(NODE, DB);
     it.apply(LAPTOP, &DB.replace("./data", "./data/new"));
     assert_eq!(it.source("db"), "/srv/shop/data/new");
@@ -239,6 +261,26 @@ fn the_volume_of_a_directory_belongs_to_the_user_of_its_service() {
     let it = Cluster::with(LAPTOP, &DB.replace("image", "user: '1000:50', image"));
     let info = it.service("db").volumes[0].file_info.clone().unwrap();
     assert_eq!((info.owner, info.group), (Some(1000), Some(50)));
+}
+
+#[test]
+fn a_new_volume_gets_an_owner_and_a_stored_one_keeps_its_own() {
+    let text =
+        |user| format!("db: {{image: a, user: '{user}', volumes: ['./conf:/a', './data:/b']}}");
+    let mut it = Cluster::with(LAPTOP, &text("5"));
+    it.apply(LAPTOP, &text("6"));
+
+    for volume in &it.service("db").volumes {
+        assert_eq!(volume.file_info.as_ref().unwrap().owner, Some(5));
+        assert_eq!(volume.default_owner, "0:0");
+    }
+}
+
+#[test]
+fn only_a_copy_without_ro_keeps_its_changes() {
+    let it = Cluster::with(LAPTOP, "db: {image: a, volumes: ['./conf/a:/a', './conf/a:/b:ro']}");
+    let kept: Vec<_> = it.service("db").resources.iter().map(|it| it.keep_changes).collect();
+    assert_eq!(kept, [true, false]);
 }
 
 fn web(fields: &str) -> String {

@@ -162,8 +162,9 @@ fn owner_only_files_stay_private() {
     assert_eq!(output, "");
     is_in_a_secret(&text);
     assert!(text.contains("mountPoint: /certs/private.key"), "{text}");
-    let (_, output) = mounted("./certs:/certs", false);
-    assert!(output.contains("`certs/private.key` is private"), "{output}");
+    let (text, _) = mounted("./certs:/certs", false);
+    is_in_a_secret(&text);
+    assert!(text.contains("syncSeed: true"), "{text}");
     // With a local node, the container writes to the original file.
     let (text, _) = mounted("./private.json:/acme.json", true);
     assert!(

@@ -185,6 +185,7 @@ impl Plan<'_> {
 
     /// Records that data is on another node, where nothing has been found wrong with it.
     pub fn carry_data(&mut self, source: &str, from: u64, to: u64) -> Result {
+        self.carry_file_record(source, from, to)?;
         let row = VOLUME_DATA.key((from, source));
         if let Some(data) = self.guard(&row)? {
             self.delete(&row);
@@ -258,6 +259,7 @@ impl Plan<'_> {
 
     /// Deletes the record of a volume's data, and the claims of all replicas on it.
     pub(crate) fn release_volume(&mut self, node: u64, source: &str) -> Result {
+        self.release_file_record(node, source)?;
         let row = VOLUME_DATA.key((node, source));
         if self.guard_raw(&row)?.is_some() {
             self.delete(&row);

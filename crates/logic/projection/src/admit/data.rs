@@ -1,11 +1,27 @@
 //! What a worker may report about the data and the copies that it has.
 
 use smr_keyspace::RowKey;
-use smr_model::{CheckState, CopyState, FailoverCheck, VolumeCopy, VolumeData};
+use smr_model::{CheckState, CopyState, FailoverCheck, FileRecord, VolumeCopy, VolumeData};
 use smr_state::Txn;
 
 use super::{MAX_VALUE_BYTES, Worker, parse, refused_key};
 use crate::Error;
+
+/// A worker may say anything about the files that it has, since it can change them anyway.
+pub(super) fn admit_files(
+    key: &RowKey<FileRecord>,
+    value: Option<&str>,
+    txn: &mut Txn,
+) -> Result<(), Error> {
+    txn.then.push(match value {
+        None => key.delete(),
+        Some(value) if value.len() <= FileRecord::MAX_BYTES => {
+            key.put(&parse::<FileRecord>(key, value)?)
+        }
+        Some(_) => return Err(refused_key(key)),
+    });
+    Ok(())
+}
 
 impl Worker<'_> {
     /// A worker may finish with a copy, answer a check, and report deleted volumes or an update that it

@@ -113,7 +113,7 @@ impl Worker<'_> {
     }
 
     /// Returns whether the replica is assigned to this worker, or has yet to leave it.
-    fn has(self, replica: &ReplicaKey) -> Result<bool, Error> {
+    pub(super) fn has(self, replica: &ReplicaKey) -> Result<bool, Error> {
         let assignment = self.raw(&ASSIGNMENTS.key(replica))?;
         let assignment = assignment.and_then(|kv| ASSIGNMENTS.decode(&kv).ok());
         if assignment.is_some_and(|it| it.node == Some(self.id))

@@ -1,5 +1,7 @@
 //! Directories whose files come from `resource` objects.
 
+use std::collections::BTreeSet;
+
 use smr_model::{
     ContainerFile, FileDirectory, Kind, ObjectKey, Reason, ReasonCode, ReplicaKey, Spec,
     spec::{ContainersSpec, Volume, VolumeType},
@@ -23,19 +25,47 @@ pub(super) fn file_directories(
         .collect()
 }
 
-/// Renders the seeds, which are the initial contents of volumes.
+/// Renders the seeds, which are the initial contents of volumes. `files` are the rendered
+/// `resources`, of which this takes those that belong to a seed.
 pub(super) fn seeds(
     key: &ReplicaKey,
     at: &str,
     spec: &ContainersSpec,
     scope: &Scope<'_>,
+    files: &mut Vec<ContainerFile>,
 ) -> Result<Vec<FileDirectory>, Reason> {
-    let all = spec.volumes.iter().enumerate();
-    all.filter(|(_, volume)| !volume.seed.is_empty())
-        .map(|(i, volume)| {
-            directory(key, &format!("{at}.volumes[{i}].seed"), volume, &volume.seed, scope)
-        })
-        .collect()
+    let mut seeds = Vec::new();
+    for (i, volume) in spec.volumes.iter().enumerate() {
+        if !volume.seed.is_empty() {
+            let field = format!("{at}.volumes[{i}].seed");
+            seeds.push(directory(key, &field, volume, &volume.seed, scope)?);
+        } else if !volume.default_owner.is_empty() {
+            let (target, default_owner) = (volume.mount_point.clone(), volume.default_owner_ids());
+            seeds.push(FileDirectory { target, default_owner, ..FileDirectory::default() });
+        }
+    }
+
+    for mount in spec.resources.iter().filter(|mount| mount.in_seed) {
+        let inner_path = |seed: &FileDirectory| {
+            let rest = mount.mount_point.strip_prefix(seed.target.trim_end_matches('/'))?;
+            let rest = rest.strip_prefix('/')?;
+            rest.split('/').all(is_name).then(|| rest.to_owned())
+        };
+        let around = seeds.iter_mut().filter_map(|seed| Some((inner_path(seed)?, seed)));
+        let Some((path, seed)) = around.min_by_key(|(path, _)| path.len()) else { continue };
+        let Some(position) = files.iter().position(|it| it.path == mount.mount_point) else {
+            continue;
+        };
+
+        // The owner of a file on another machine means nothing to the service.
+        let (uid, gid) = seed.owner.unwrap_or_default();
+        seed.files.push(ContainerFile { path, uid, gid, ..files.remove(position) });
+    }
+    Ok(seeds)
+}
+
+fn is_name(part: &str) -> bool {
+    !matches!(part, "" | "." | "..") && !part.contains('\0')
 }
 
 fn directory(
@@ -52,11 +82,11 @@ fn directory(
         return Err(Reason::new(ReasonCode::MissingObject, message));
     };
     let info = volume.file_info.clone().unwrap_or_default();
+    let executable: BTreeSet<&String> = volume.executable.iter().collect();
     let texts = data.data.iter().map(|(path, text)| (path, text, false));
     let binaries = data.binary_data.iter().map(|(path, text)| (path, text, true));
     let file = |(path, text, base64): (&String, &String, bool)| {
-        let is_invalid = |part: &str| matches!(part, "" | "." | "..") || part.contains('\0');
-        if path.split('/').any(is_invalid) {
+        if !path.split('/').all(is_name) {
             let message = format!("{field}: `{path}` in `{label}` is not a valid file path");
             return Err(Reason::new(ReasonCode::InvalidDefinition, message));
         }
@@ -66,21 +96,27 @@ fn directory(
             );
             return Err(Reason::new(ReasonCode::InvalidDefinition, message));
         }
+        let is_plain = !executable.is_empty() && !executable.contains(path);
+        let mode = info.permissions.unwrap_or(DEFAULT_FILE_MODE);
         Ok(ContainerFile {
-            path: path.clone(),
+            // A mounted file has no path within its mount.
+            path: if volume.seed_key.is_empty() { path.clone() } else { String::new() },
             content: text.clone(),
             uid: info.owner.unwrap_or(0),
             gid: info.group.unwrap_or(0),
-            mode: info.permissions.unwrap_or(DEFAULT_FILE_MODE),
+            mode: if is_plain { mode & !0o111 } else { mode },
             base64,
         })
     };
-    let files = texts.chain(binaries).map(file).collect::<Result<_, _>>()?;
+    let all = texts.chain(binaries);
+    let selected = all.filter(|it| volume.seed_key.is_empty() || *it.0 == volume.seed_key);
+    let files = selected.map(file).collect::<Result<_, _>>()?;
     let owner = info.owner.map(|user| (user, info.group.unwrap_or(0)));
     Ok(FileDirectory {
         target: volume.mount_point.clone(),
         files,
         is_synced: volume.sync_seed,
         owner,
+        default_owner: volume.default_owner_ids(),
     })
 }

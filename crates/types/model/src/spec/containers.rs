@@ -540,14 +540,32 @@ pub struct Volume {
     /// first use, if it is empty. They are not copied again unless `syncSeed` is set.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub seed: String,
-    /// With `seed`: syncs later changes of the `resource` to the volume without a restart. Files
-    /// that the container has modified or deleted are left alone.
+    /// With `seed`: syncs later changes of the `resource` to the volume without a restart. A file
+    /// that the container has changed too stays, and is a conflict. Also for `bind`.
     #[serde(skip_serializing_if = "is_default")]
     pub sync_seed: bool,
+    /// With `seed` and `bind`: `hostPath` is a file, and this key of the `resource` has its content.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub seed_key: String,
+    /// `volume`: gives a new volume to the container's user, or else to the owner of `mountPoint` in
+    /// the image, or else to this `UID:GID`, whichever is not root. `fileInfo.owner` comes first.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub default_owner: String,
+    /// With `files` or `seed`: only these files get the executable bits of `fileInfo`; all when absent.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub executable: Vec<String>,
     /// With `files` or `seed`: owner and mode of the files; root and 0644 when absent. The owner
     /// of a seed also gets the directories of the new volume. Ignored for other mounts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub file_info: Option<FileInfo>,
+}
+
+impl Volume {
+    /// Returns the ids in `defaultOwner`, if it is set and valid.
+    pub fn default_owner_ids(&self) -> Option<(u32, u32)> {
+        let (user, group) = self.default_owner.split_once(':')?;
+        Some((user.parse().ok()?, group.parse().ok()?))
+    }
 }
 
 /// An object whose volumes a container shares.

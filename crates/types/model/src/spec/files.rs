@@ -46,6 +46,12 @@ pub struct ResourceMount {
     /// one gets it.
     #[serde(skip_serializing_if = "is_default")]
     pub read_only: bool,
+    /// What a container writes to the file passes to the next container, up to 1 MiB per replica.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keep_changes: bool,
+    /// The file belongs to the `seed` of the volume that it is in, and is synced like its files.
+    #[serde(skip_serializing_if = "is_default")]
+    pub in_seed: bool,
     /// With `hostPath`: SELinux relabeling, as for `volumes`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub selinux: String,

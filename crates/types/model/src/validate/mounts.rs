@@ -186,7 +186,7 @@ fn options(volume: &Volume, path: &str, problems: &mut Problems) {
         let message = format!("`{directory}` is not a path inside the volume");
         let hint = "the path must not start with `/` or contain `..`";
         problems.error(format!("{path}.subdirectory"), message, hint);
-    } else if !directory.is_empty() && !volume.seed.is_empty() {
+    } else if !directory.is_empty() && !volume.seed.is_empty() && volume.default_owner.is_empty() {
         let message = "cannot be combined with `seed`";
         problems.error(format!("{path}.subdirectory"), message, "remove one of the two");
     }
@@ -202,9 +202,18 @@ fn selinux_label(label: &str, path: &str, problems: &mut Problems) {
 
 /// Validates `seed`, `syncSeed` and `fileInfo`.
 fn files(volume: &Volume, path: &str, problems: &mut Problems) {
+    if !volume.default_owner.is_empty() && volume.default_owner_ids().is_none() {
+        let message = format!("`{}` is no numeric user and group", volume.default_owner);
+        problems.error(format!("{path}.defaultOwner"), message, "write them like `1000:1000`");
+    }
+    if !volume.seed_key.is_empty() && volume.kind != VolumeType::Bind {
+        problems.error(format!("{path}.seedKey"), "requires `type: bind`", "");
+    }
     if !volume.seed.is_empty() {
         let path = format!("{path}.seed");
-        if volume.kind == VolumeType::Volume {
+        if volume.kind == VolumeType::Volume
+            || (volume.kind == VolumeType::Bind && volume.sync_seed)
+        {
             names::name(&volume.seed, &path, false, problems);
         } else {
             problems.error(path, "applies only to volumes", "write `type: volume`");

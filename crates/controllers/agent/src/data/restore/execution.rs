@@ -180,7 +180,18 @@ impl<'a> Execution<'a> {
             RestoreCommand::SettleData { is_complete } => {
                 let sources: Vec<_> = coverage.mounts().iter().map(source_of).collect();
                 let now = jiff::Timestamp::now();
-                work.jobs.store(|plan| plan.settle_restored_data(&sources, is_complete, now)).await
+                let moment = snapshot.listed.view().time;
+                // A manager of the previous release refuses this, so it cannot be repeated until it works.
+                let reopen = || work.jobs.try_store(|plan| plan.reopen_files(&sources, moment));
+                let is_reopened = reopen().await.is_ok();
+                let settled = work
+                    .jobs
+                    .store(|plan| plan.settle_restored_data(&sources, is_complete, now))
+                    .await;
+                if !is_reopened && reopen().await.is_err() {
+                    tracing::warn!("the project's files may stay at their restored versions");
+                }
+                settled
             }
             RestoreCommand::Report => {
                 work.begin_step(&self.summary());

@@ -1,0 +1,268 @@
+//! Passes what a container has written to a single mounted file on to the replica's next container.
+//!
+//! Such a file is a copy in the container, and goes with it. A volume would pin every service that
+//! mounts its configuration without `:ro`, so a changed copy is saved in the keyspace instead: when its
+//! container is replaced, and periodically, for a node that is lost.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use smr_control::Control;
+use smr_engine::{Container, ContainerEngine, Role, VolumeFile};
+use smr_keyspace::{OBJECTS, REPLICA_FILES};
+use smr_model::{ContainerFile, EngineSpec, FileSide, ReplicaKey, SyncReport};
+
+use super::{
+    Error, Replica, VolumeSeeds,
+    changes::{Shipped, digest},
+    record::Record,
+};
+
+/// The most that is saved for one replica.
+const MAX_SAVED_BYTES: usize = 1 << 20;
+/// A container overlaps only with its predecessor, or with itself on another node.
+const MAX_SPECS: usize = 4;
+const SAVE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The copies of a replica, by their paths in the container.
+type Copies = BTreeMap<String, FileCopy>;
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct FileCopy {
+    shipped: Shipped,
+    /// The digest of the project's version that the service has started from, or that a user has declined.
+    settled: String,
+    /// What the service has made of it.
+    written: Option<ContainerFile>,
+    /// The last container that had `written`. In another one, a shipped version says nothing about it.
+    holder: String,
+    /// The spec hashes of the last containers with this copy. Others may have a file of their image there.
+    specs: Vec<String>,
+}
+
+fn lasting_files(spec: &EngineSpec) -> impl Iterator<Item = &ContainerFile> {
+    let is_copy = move |path: &String| {
+        spec.lasting_paths.contains(path) && !spec.originals.contains_key(path)
+    };
+    spec.files.iter().filter(move |file| is_copy(&file.path))
+}
+
+fn read(control: &Control, replica: &ReplicaKey) -> Result<Record<Copies>, Error> {
+    Record::read(control, REPLICA_FILES.key(replica))
+}
+
+/// Notes the versions of a release, and returns the paths that are in conflict.
+fn ship(copies: &mut Copies, spec: &EngineSpec) -> BTreeSet<String> {
+    copies.retain(|path, copy| copy.written.is_some() || spec.lasting_paths.contains(path));
+
+    let mut conflicts = BTreeSet::new();
+    for file in lasting_files(spec) {
+        let (copy, version) = (copies.entry(file.path.clone()).or_default(), digest(&file.bytes()));
+        copy.shipped.add(version.clone());
+        copy.written.take_if(|written| written.bytes() == file.bytes());
+        if copy.written.is_none() {
+            copy.settled = version;
+        } else if copy.settled != version {
+            conflicts.insert(file.path.clone());
+        }
+    }
+    conflicts
+}
+
+impl Replica<'_> {
+    /// Returns the record with what the container `id` has written. Fails if that cannot be stored.
+    async fn save_copies(&self, id: &str) -> Result<Option<Record<Copies>>, Error> {
+        let mut record = match read(self.control, self.key) {
+            Ok(record) => record,
+            Err(error) => {
+                self.log(&*error);
+                return Ok(None);
+            }
+        };
+        let Some(mut copies) = record.content.clone() else { return Ok(Some(record)) };
+        let owner = self.engine.inspect(id).await?.and_then(|container| container.ownership);
+        let hash = owner.map(|it| it.spec_hash).unwrap_or_default();
+        let own = copies.iter().filter(|(_, copy)| copy.specs.contains(&hash));
+        let paths: Vec<String> = own.map(|(path, _)| path.clone()).collect();
+        let found = self.engine.container_files(id, &paths).await;
+        let found = found.inspect_err(|error| self.log(error)).unwrap_or_default();
+
+        let mut size = 0;
+        for (path, copy) in &mut copies {
+            let bytes = match found.get(path) {
+                Some(VolumeFile::Text(bytes)) if copy.shipped.has(bytes) => {
+                    let is_reverted = copy.holder == id;
+                    copy.written.take_if(|_| is_reverted);
+                    continue;
+                }
+                Some(VolumeFile::Text(bytes)) if size + bytes.len() <= MAX_SAVED_BYTES => bytes,
+                Some(_) => {
+                    tracing::warn!(replica = %self.key, %path, "a mounted file is too large to save; mount its directory");
+                    continue;
+                }
+                None => continue,
+            };
+            size += bytes.len();
+            copy.written = Some(ContainerFile::default().with_bytes(bytes));
+            id.clone_into(&mut copy.holder);
+        }
+
+        if record.content.as_ref() != Some(&copies) {
+            record.store(self.control, self.key, &copies, None).await?;
+        }
+        Ok(Some(record))
+    }
+
+    /// Gives `spec` what the replica's earlier containers have written.
+    pub(super) async fn pass_on_copies(&self, spec: &mut EngineSpec) -> Result<(), Error> {
+        if lasting_files(spec).next().is_none() {
+            return Ok(());
+        }
+        // The previous container may still run, and is then removed only later.
+        let previous = format!("{}{}", spec.name, smr_reconcile::PREVIOUS_SUFFIX);
+        let saved = match self.engine.inspect(&previous).await? {
+            Some(container) => self.save_copies(&container.id).await?,
+            None => None,
+        };
+        let mut record = saved.map_or_else(|| read(self.control, self.key), Ok)?;
+
+        let mut copies = record.content.clone().unwrap_or_default();
+        ship(&mut copies, spec);
+        for file in spec.files.iter_mut().filter(|it| spec.lasting_paths.contains(&it.path)) {
+            if let Some(written) = copies.get(&file.path).and_then(|copy| copy.written.as_ref()) {
+                *file = file.with_bytes(&written.bytes());
+            }
+        }
+
+        if let Err(error) = record.store(self.control, self.key, &copies, None).await {
+            self.log(&*error);
+        }
+        Ok(())
+    }
+
+    /// Records that a container was created with the copies of `spec`.
+    async fn note_container(&self, spec: &EngineSpec, container: &Container) -> Result<(), Error> {
+        let Some(owner) = &container.ownership else { return Ok(()) };
+        let mut record = read(self.control, self.key)?;
+        let mut copies = record.content.clone().unwrap_or_default();
+        ship(&mut copies, spec);
+
+        for file in lasting_files(spec) {
+            let specs = &mut copies.entry(file.path.clone()).or_default().specs;
+            if !specs.contains(&owner.spec_hash) {
+                specs.insert(0, owner.spec_hash.clone());
+                specs.truncate(MAX_SPECS);
+            }
+        }
+
+        if let Err(error) = record.store(self.control, self.key, &copies, None).await {
+            self.log(&*error);
+        }
+        Ok(())
+    }
+
+    /// Carries out the decisions about copies, and reports the conflicts that remain.
+    pub(super) async fn sync_copies(
+        &self,
+        spec: &EngineSpec,
+        report: &mut SyncReport,
+    ) -> Result<(), Error> {
+        if lasting_files(spec).next().is_none() {
+            return Ok(());
+        }
+        let saved = match self.engine.inspect(&spec.name).await? {
+            Some(container) => {
+                self.note_container(spec, &container).await?;
+                self.save_copies(&container.id).await?
+            }
+            None => None,
+        };
+        let mut record = saved.map_or_else(|| read(self.control, self.key), Ok)?;
+        let mut copies = record.content.clone().unwrap_or_default();
+        let conflicts = ship(&mut copies, spec);
+
+        let disputed: Vec<&ContainerFile> =
+            lasting_files(spec).filter(|file| conflicts.contains(&file.path)).collect();
+        for file in disputed {
+            let side = record.row.decisions.get(relative(&file.path));
+            let Some((side, copy)) = side.zip(copies.get_mut(&file.path)) else { continue };
+            copy.settled = digest(&file.bytes());
+
+            if let Some(written) = copy.written.take_if(|_| *side == FileSide::Project) {
+                let kept = ContainerFile { path: relative(&file.path).to_owned(), ..written };
+                // The running container still has it, and must not bring it back.
+                copy.shipped.add(digest(&kept.bytes()));
+                self.keep(&self.key.generated_name(), &self.image(spec).await?, vec![kept]).await?;
+                report.warnings.push(format!(
+                    "`{}` gets the project's version with `smrctl restart {}`",
+                    file.path,
+                    self.service()
+                ));
+            }
+        }
+
+        let conflicts = ship(&mut copies, spec);
+        let conflicts: Vec<&str> = conflicts.iter().map(|path| relative(path)).collect();
+        report.conflicts.extend(self.describe_conflict(&conflicts, "its container"));
+        let differences = conflicts.into_iter().map(str::to_owned).collect();
+        if let Err(error) = record.store(self.control, self.key, &copies, Some(differences)).await {
+            self.log(&*error);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the path by which users name a copy.
+fn relative(path: &str) -> &str {
+    path.trim_start_matches('/')
+}
+
+impl VolumeSeeds {
+    /// Saves what a container has written to its copies. It must stay while that fails.
+    pub(crate) async fn save_copies(&self, replica: Replica<'_>, id: &str) -> Result<(), Error> {
+        if !replica.control.has_row(&REPLICA_FILES.key(replica.key))? {
+            return Ok(());
+        }
+        let _turn = self.sync_lock.lock().await;
+        let Some(record) = replica.save_copies(id).await? else { return Ok(()) };
+
+        let has_data = record.content.iter().flatten().any(|(_, copy)| copy.written.is_some());
+        let is_removed = !replica.control.has_row(&OBJECTS.key(replica.key.object()))?;
+        if is_removed
+            && !has_data
+            && let Err(error) = record.delete(replica.control).await
+        {
+            replica.log(&*error);
+        }
+        Ok(())
+    }
+
+    /// Saves the copies of the running containers, forever.
+    pub(crate) async fn keep_saving(self, control: Control, engine: Arc<dyn ContainerEngine>) {
+        loop {
+            tokio::time::sleep(SAVE_INTERVAL).await;
+            if control.keys(&REPLICA_FILES).unwrap_or_default().is_empty() {
+                continue;
+            }
+
+            let containers = engine.list().await.unwrap_or_default();
+            for container in &containers {
+                let Some(owner) = container.ownership.as_ref() else { continue };
+                let replica =
+                    Replica { control: &control, engine: engine.as_ref(), key: &owner.replica };
+                if owner.role == Role::Main
+                    && container.is_running()
+                    && !container.name.ends_with(smr_reconcile::PREVIOUS_SUFFIX)
+                    && let Err(error) = self.save_copies(replica, &container.id).await
+                {
+                    replica.log(&*error);
+                }
+            }
+        }
+    }
+}
