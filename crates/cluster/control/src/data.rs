@@ -9,8 +9,8 @@ pub(crate) mod jobs;
 pub(crate) mod node_volumes;
 pub(crate) mod operations;
 pub(crate) mod plans;
-pub(crate) mod projects;
 pub(crate) mod project_files;
+pub(crate) mod projects;
 pub(crate) mod volume_placement;
 pub(crate) mod volumes;
 

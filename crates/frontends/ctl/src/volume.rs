@@ -4,9 +4,9 @@ mod backups;
 pub(crate) mod files;
 pub(crate) mod moves;
 pub(crate) mod owners;
+pub(crate) mod project_backups;
 pub(crate) mod project_moves;
 mod target;
-pub(crate) mod project_backups;
 
 use jiff::Timestamp;
 use smr_cli_runtime::{

@@ -38,8 +38,8 @@ mod past_container;
 mod ports;
 mod problem_subject;
 mod project_directories;
-mod project_variables;
 mod project_files;
+mod project_variables;
 mod reason;
 mod redact;
 mod release;
@@ -119,10 +119,10 @@ pub use ports::{
 };
 pub use problem_subject::{ProblemScope, ProblemSubject};
 pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectories};
-pub use project_variables::{AppliedVariables, SealedVariables, UnsetVariable, VariableUse};
 pub use project_files::{
     FileRecord, FileSide, FileSync, KEPT_SUFFIX, SyncReport, is_data_file, is_placeholder_file,
 };
+pub use project_variables::{AppliedVariables, SealedVariables, UnsetVariable, VariableUse};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use reason::{Blame, Reason, ReasonCode};
 pub use redact::{MASK, OMITTED_SECRET, confidential, content_fields, hide_login, redact};
