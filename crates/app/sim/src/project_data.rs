@@ -266,7 +266,8 @@ impl Node {
 
     /// Claims its next run, and fails one that an earlier process has claimed.
     fn look_for_work(&mut self, keyspace: &mut Keyspace) {
-        for key in keyspace.run_keys().into_iter().filter(|key| key.replica == self.replica) {
+        let replica = self.replica.clone();
+        for key in keyspace.run_keys().into_iter().filter(|key| key.replica == replica) {
             if keyspace.plan(self.id, |plan| plan.claimed_run(&key)).is_ok_and(|it| it.is_some()) {
                 self.finish(keyspace, &key, false);
             } else if let Ok(Some(run)) = keyspace.plan(self.id, |plan| plan.claimable_run(&key)) {

@@ -194,7 +194,9 @@ fn schedule_affected(batch: &WatchBatch, entries: &mut BTreeMap<Name, Entry>) {
         }
         // A repository that lacks a variable has no objects yet, which would tell its project.
         if change.key(&VARIABLES).is_some() {
-            entries.values_mut().for_each(|entry| entry.schedule(soon));
+            for entry in entries.values_mut() {
+                entry.schedule(soon);
+            }
         }
         let Some(key) = change.key(&OBJECTS) else { continue };
         for entry in entries.values_mut().filter(|entry| entry.watched.contains(&key)) {

@@ -28,13 +28,13 @@ pub(super) fn is_same_volume(one: &LocatedVolume, other: &LocatedVolume) -> bool
 }
 
 /// Returns the share of a replica in a backup of these replicas.
-fn part_of(replica: &ReplicaKey, all: &[ReplicaKey], time: Timestamp) -> Box<ProjectPart> {
-    Box::new(ProjectPart {
+fn part_of(replica: &ReplicaKey, all: &[ReplicaKey], time: Timestamp) -> ProjectPart {
+    ProjectPart {
         name: ProjectPart::name_at(time),
         with: ProjectPart::list(all),
         takes_turn: all.iter().any(|other| other.name == replica.name && other != replica),
         ..ProjectPart::default()
-    })
+    }
 }
 
 impl Plan<'_> {
@@ -65,7 +65,7 @@ impl Plan<'_> {
                 manual: true,
                 // The leader lets the replicas of a service take turns.
                 held: true,
-                part: Some(part_of(replica, &replicas, self.now)),
+                part: Some(Box::new(part_of(replica, &replicas, self.now))),
                 ..JobRun::default()
             };
             self.put(&job_run_key(&job, &run), &run);
@@ -117,7 +117,7 @@ impl Plan<'_> {
         let names: BTreeSet<&str> = replicas.iter().map(|it| it.name.as_str()).collect();
         let is_joint = names.len() > 1 || (is_project && is_only_backup);
         if is_joint && replicas.contains(&replica) && replicas.len() <= ProjectPart::MAX {
-            run.part = Some(part_of(&replica, &replicas, run.due));
+            run.part = Some(Box::new(part_of(&replica, &replicas, run.due)));
         }
         Ok(())
     }

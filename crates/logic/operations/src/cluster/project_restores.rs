@@ -150,7 +150,7 @@ impl Plan<'_> {
         let cluster = self.cluster.ok_or(PlanError::NeedsCluster)?;
         let copies = self.copies()?;
         let overlaps = |other: &DataSet| other.sources().any(|source| placed.set.overlaps(source));
-        let mut candidates = self.ranked_targets(placed, cluster, &copies);
+        let mut candidates = self.ranked_targets(placed, cluster, &copies)?;
         // A copy may be newer than the snapshot, so only a user can give it up.
         candidates
             .retain(|node| !copies.iter().any(|it| it.node == *node && overlaps(&it.copy.set)));

@@ -352,6 +352,9 @@ impl Comparison<'_> {
             seed: _,
             sync_seed: _,
             file_info: _,
+            seed_key: _,
+            default_owner: _,
+            executable: _,
         } = old;
         if *read_only || !old.may_hold_data() {
             return;
