@@ -16,7 +16,7 @@ use std::{
 use anyhow::{Context, Result};
 
 use crate::{Docker, cache::cache_dir};
-pub use recipes::{RECIPES, Recipe};
+pub use recipes::{LARGE_RECIPES, RECIPES, Recipe};
 
 /// The label that holds the stamp of an image's recipe.
 const STAMP_LABEL: &str = "smr.example.recipe";
@@ -75,6 +75,7 @@ pub fn root_archive(name: &str, progress: &dyn Fn(&str)) -> Result<PathBuf> {
 fn find(name: &str) -> Result<&'static Recipe> {
     RECIPES
         .iter()
+        .chain(LARGE_RECIPES)
         .find(|recipe| recipe.name == name)
         .with_context(|| format!("no recipe for an image `{name}`"))
 }

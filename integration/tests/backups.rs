@@ -8,6 +8,7 @@ mod recipes;
 mod reports;
 mod restores;
 mod ways;
+mod wordpress;
 
 use std::{path::Path, time::Duration};
 

@@ -29,8 +29,8 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
     let mut suite = Suite::start();
     match words {
         [] => main_tests(&mut suite),
-        ["--long"] => long_tests(&mut suite, &groups::long()),
-        ["--ci"] => long_tests(&mut suite, &groups::ci()?),
+        ["--long"] => long_tests(&mut suite, &groups::long(), prepare::prepare_long_tests),
+        ["--ci"] => long_tests(&mut suite, &groups::ci()?, prepare::prepare_ci),
         ["--platform"] => platform_tests(&mut suite),
         names if names.iter().all(|name| !name.starts_with('-')) => named_tests(&mut suite, names),
         _ => {
@@ -82,10 +82,10 @@ fn clippy() -> Result<Option<String>> {
     }
 }
 
-fn long_tests(suite: &mut Suite, filter: &str) -> Option<()> {
+fn long_tests(suite: &mut Suite, filter: &str, prepare: fn() -> Result<()>) -> Option<()> {
     let [.., newest] = RELEASES;
     build_releases(suite, &[newest])?;
-    let (runner, lab) = build_with_lab(suite, prepare::prepare_long_tests)?;
+    let (runner, lab) = build_with_lab(suite, prepare)?;
 
     runner.run(suite, "long tests", &Run { filter, lab: Some(&lab), ..Run::default() });
     Some(())

@@ -32,7 +32,7 @@ impl Recipe {
     }
 }
 
-/// Every image of the examples and tests. All contain busybox, with links for its applets.
+/// The images of the examples and of most tests. All contain busybox, with links for its applets.
 pub const RECIPES: &[Recipe] = &[
     Recipe {
         name: "busybox",
@@ -157,6 +157,38 @@ pub const RECIPES: &[Recipe] = &[
     },
 ];
 
+/// The images that only tests outside CI need, whose downloads the other runs are spared.
+pub const LARGE_RECIPES: &[Recipe] = &[Recipe {
+    name: "wordpress",
+    suite: None,
+    packages: &["busybox", "php-cli", "php-mysql", "wordpress"],
+    files: &[
+        "usr/bin/php.default",
+        "usr/lib/php/*/ctype.so",
+        "usr/lib/php/*/mysqli.so",
+        "usr/lib/php/*/mysqlnd.so",
+        "usr/lib/php/*/opcache.so",
+        "usr/share/wordpress",
+        "usr/share/zoneinfo",
+    ],
+    links: &[],
+    own: &[
+        (
+            "etc/php.ini",
+            false,
+            "extension=mysqlnd\nextension=mysqli\nextension=ctype\nzend_extension=opcache\ndisplay_errors=stderr\n",
+        ),
+        ("usr/local/bin/install-wordpress", true, include_str!("wordpress-install.php")),
+        ("usr/share/wordpress/wp-config.php", false, include_str!("wordpress-config.php")),
+        ("usr/share/wordpress/wp-content/uploads/", false, ""),
+    ],
+    changes: &[
+        "ENV PHPRC=/etc/php.ini",
+        r#"CMD ["php.default", "-S", "0.0.0.0:80", "-t", "/usr/share/wordpress"]"#,
+        "EXPOSE 80",
+    ],
+}];
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -165,8 +197,9 @@ mod tests {
 
     #[test]
     fn every_recipe_has_a_name_and_a_stamp_of_its_own() {
-        let names: BTreeSet<_> = RECIPES.iter().map(|recipe| recipe.name).collect();
-        let stamps: BTreeSet<_> = RECIPES.iter().map(Recipe::stamp).collect();
-        assert_eq!((names.len(), stamps.len()), (RECIPES.len(), RECIPES.len()));
+        let all = || RECIPES.iter().chain(LARGE_RECIPES);
+        let names: BTreeSet<_> = all().map(|recipe| recipe.name).collect();
+        let stamps: BTreeSet<_> = all().map(Recipe::stamp).collect();
+        assert_eq!((names.len(), stamps.len()), (all().count(), all().count()));
     }
 }

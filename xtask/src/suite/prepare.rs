@@ -21,20 +21,31 @@ pub(super) fn prepare_main_flows() -> Result<()> {
 }
 
 /// Also caches the other engines, clients and servers.
-pub(super) fn prepare_long_tests() -> Result<()> {
+pub(super) fn prepare_ci() -> Result<()> {
     prepare_main_flows()?;
     prepare_programs()
+}
+
+/// Also caches the images of real applications.
+pub(super) fn prepare_long_tests() -> Result<()> {
+    prepare_ci()?;
+    prepare_large_images()
 }
 
 /// Caches all that any test needs, including virtual machines.
 pub(crate) fn prepare() -> Result<()> {
     prepare_main_flows()?;
+    prepare_large_images()?;
     // Tests package the binaries of releases.
     apt::ensure(&[apt::RELEASES])?;
     thread::scope(|scope| {
         let machines = scope.spawn(prepare_machines);
         prepare_programs().and(machines.join().unwrap_or_else(|panic| resume_unwind(panic)))
     })
+}
+
+fn prepare_large_images() -> Result<()> {
+    images::LARGE_RECIPES.iter().try_for_each(|recipe| images::prepare(recipe.name, &say))
 }
 
 fn prepare_programs() -> Result<()> {
