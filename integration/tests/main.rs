@@ -54,6 +54,7 @@ mod nix;
 mod overlay;
 mod platform;
 mod problems;
+mod project_data;
 mod project_files;
 mod project_releases;
 mod pull;

@@ -41,6 +41,7 @@ const CI_AREAS: &[&str] = &[
     "moving_in",
     "network",
     "nix",
+    "project_data",
     "project_files",
     "project_releases",
     "released",

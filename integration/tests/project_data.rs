@@ -1,0 +1,104 @@
+//! The data and the files of a Compose project that is applied from a laptop.
+
+use anyhow::Result;
+use smr_integration::{BackupServer, Cluster, Developer, Rig, smr_binary};
+
+use crate::backups::{sh, snapshots};
+
+const IDLE: &str = "image: 'busybox:latest', command: sleep 3600, stop_signal: SIGKILL";
+const APPLY: &str = "smrctl apply . --wait";
+
+#[test]
+fn one_command_restores_all_services_and_edits_still_reach_them() -> Result<()> {
+    let Some(mut rig) = Rig::require(2) else { return Ok(()) };
+    let server = BackupServer::start(rig.add_bare_machine(9)?, &rig.address_of(9), rig.dir())?;
+    BackupServer::install_restic(&rig[1])?;
+    let cluster = Cluster::prepare(&rig, "")?.without_last().start()?;
+    let node = &cluster[1];
+    node.apply(&server.target(""))?;
+    let laptop = Developer::new(&rig[2], &smr_binary()?, node)?;
+
+    let (db, web) = ("shop/shop-db-1", "shop/shop-web-1");
+    let write = |text: &str| {
+        sh(node, db, &format!("echo {text} >/rows/last"))?;
+        sh(node, web, &format!("echo {text} >/uploads/last"))
+    };
+    let read = || {
+        let row = sh(node, db, "cat /rows/last")?;
+        anyhow::Ok([row, sh(node, web, "cat /uploads/last /conf/site.conf")?].concat())
+    };
+
+    laptop.write(
+        "compose.yaml",
+        &format!(
+            "name: shop
+x-backup: {{to: ops/offsite, schedule: '@yearly', maxPause: 2m}}
+volumes: {{rows: , uploads: }}
+services:
+  db: {{{IDLE}, volumes: ['rows:/rows']}}
+  web: {{{IDLE}, volumes: ['uploads:/uploads', './conf:/conf']}}
+"
+        ),
+    )?;
+    // A project that does not run yet has nothing to save.
+    laptop.ok(&format!("umask 022; mkdir conf; echo one >conf/site.conf; {APPLY} --backup"))?;
+    write("first")?;
+    laptop.ok("smrctl volume backup shop --wait")?;
+    write("second")?;
+    let release = laptop.ok(&format!("echo two >conf/site.conf; {APPLY} --backup"))?;
+
+    let backups = snapshots(node, "shop")?;
+    assert_eq!(backups.len(), 2, "{backups:?}");
+    for backup in &backups {
+        assert_eq!(backup["consistency"], "oneMoment", "{backup}");
+        assert_eq!(backup["parts"].as_array().map(Vec::len), Some(2), "{backup}");
+    }
+    assert!(release.stderr.contains(backups[1]["name"].as_str().unwrap()), "{release:?}");
+
+    // The backup has the first version of the file, which must not come back.
+    write("third")?;
+    laptop.ok("smrctl volume restore shop --yes --wait")?;
+    assert_eq!(read()?, "second\nsecond\ntwo\n");
+    laptop.ok(&format!("echo three >conf/site.conf; {APPLY}"))?;
+    assert_eq!(read()?, "second\nsecond\nthree\n");
+    Ok(())
+}
+
+#[test]
+fn files_keep_their_modes_and_what_a_service_wrote_until_a_conflict_is_resolved() -> Result<()> {
+    let Some(rig) = Rig::require(2) else { return Ok(()) };
+    let cluster = Cluster::prepare(&rig, "")?.without_last().start()?;
+    let laptop = Developer::new(&rig[2], &smr_binary()?, &cluster[1])?;
+    let inside = |script: &str| sh(&cluster[1], "shop/shop-app-1", script);
+    let project = |version: u32| {
+        format!(
+            "name: shop\nservices:\n  app: {{{IDLE}, environment: [VERSION={version}], \
+             volumes: ['./conf:/conf', './settings.ini:/settings.ini']}}\n"
+        )
+    };
+
+    laptop.write("compose.yaml", &project(1))?;
+    laptop
+        .ok("umask 022; mkdir conf; echo shipped | tee settings.ini conf/site.conf conf/passwd
+        printf '#!/bin/sh\\necho ran\\n' >conf/hook; chmod 755 conf/hook; chmod 600 conf/passwd")?;
+    laptop.ok(APPLY)?;
+    let modes = "cd /conf; stat -c %a passwd hook site.conf";
+    assert_eq!(inside(&format!("{modes}; ./hook; cat passwd"))?, "600\n755\n644\nran\nshipped\n");
+
+    inside("echo written | tee /settings.ini /conf/site.conf /conf/passwd")?;
+    laptop.write("compose.yaml", &project(2))?;
+    laptop.ok(APPLY)?;
+    assert_eq!(inside("echo $VERSION; cat /settings.ini")?, "2\nwritten\n");
+
+    let both = "cat /conf/passwd /conf/site.conf";
+    let conflict = laptop.run(&format!("echo edited | tee conf/passwd conf/site.conf; {APPLY}"))?;
+    assert_ne!(conflict.code, 0, "{conflict:?}");
+    assert!(conflict.stderr.contains("smrctl volume resolve shop/app "), "{conflict:?}");
+    assert_eq!(inside(both)?, "written\nwritten\n");
+
+    laptop.ok("smrctl volume resolve shop/app passwd --use project")?;
+    laptop.ok("smrctl volume resolve shop/app site.conf --use service")?;
+    laptop.ok(APPLY)?;
+    assert_eq!(inside(&format!("{both}; {modes}"))?, "edited\nwritten\n600\n755\n644\n");
+    Ok(())
+}
