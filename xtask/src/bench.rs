@@ -11,6 +11,7 @@ mod http;
 mod idle_cluster;
 mod overlay;
 mod page;
+mod pause;
 mod services;
 mod ship;
 mod swarm;
@@ -37,6 +38,7 @@ const NAMES: &[&str] = &[
     "http",
     "overlay",
     "move",
+    "pause",
     "take-over",
     "distance",
     "workers",
@@ -55,6 +57,7 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "http" => http::http(rest),
         "overlay" => overlay::overlay(rest),
         "move" => volume_move::volume_move(&rig()?),
+        "pause" => pause::pause(rig()?),
         "distance" => distance::distance(&rig()?),
         "take-over" => {
             prepare()?;
