@@ -2,7 +2,7 @@
 
 use smr_backups::{CACHE, SETUP};
 use smr_engine::{Container, ContainerEngine, Ownership, Role};
-use smr_model::{EngineSpec, Mount, MountKind, ReplicaKey, spec::EngineOptions};
+use smr_model::{EngineSpec, FileDirectory, Mount, MountKind, ReplicaKey, spec::EngineOptions};
 use smr_operations::Failure;
 use smr_reconcile::{Action, OneOff};
 
@@ -90,8 +90,14 @@ impl Backups<'_> {
             security_opt: vec!["label=disable".to_owned()],
             ..EngineOptions::default()
         };
+        // The engine mounts no missing subdirectory, and a new node has none. An empty seed creates it.
+        let seeds: Vec<FileDirectory> = (mounts.iter())
+            .filter(|it| !it.read_only && !it.subdirectory.is_empty())
+            .map(|it| FileDirectory { target: it.target.clone(), ..FileDirectory::default() })
+            .collect();
         let spec = EngineSpec {
             name: self.work.container_name("helper"),
+            seeds,
             image: image.to_owned(),
             entrypoint: words("sleep 2147483647"),
             user: "0".to_owned(),

@@ -77,12 +77,18 @@ impl<'p> Heirs<'p> {
             }
 
             // A volume that is mounted twice must not count as another service's.
-            let (left, own): (Vec<_>, Vec<_>) =
-                written.into_iter().partition(|(source, _)| saved.contains(source));
+            let (left, own): (Vec<_>, Vec<_>) = written
+                .into_iter()
+                .filter(|it| !excludes(heirs.backup, service, it.1))
+                .partition(|(source, _)| saved.contains(source));
             if !own.is_empty() {
-                heirs.savers.insert(name.as_str(), left.into_iter().map(|it| it.1).collect());
+                // Leaving out a path would leave out the volumes below it too.
+                let is_apart =
+                    |path: &&str| !own.iter().any(|it| Path::new(it.1).starts_with(path));
+                let left = left.into_iter().map(|it| it.1).filter(is_apart);
+                heirs.savers.insert(name.as_str(), left.collect());
             }
-            saved.extend(own.into_iter().filter(|it| !excludes(service, it.1)).map(|it| it.0));
+            saved.extend(own.into_iter().map(|it| it.0));
         }
 
         // `failoverAfter` needs the consent of every writer of a volume.
@@ -188,11 +194,12 @@ fn has_own_backup(service: &Service) -> bool {
     service.x_backup.is_some() || has_label(service, BACKUP_LABELS)
 }
 
-/// Returns whether a service's own backup leaves out a whole mount.
-fn excludes(service: &Service, mount_point: &str) -> bool {
-    let patterns = service.x_backup.as_ref().and_then(|it| it.0.get("exclude")?.as_array());
+/// Returns whether a service's backup leaves out a whole mount, by its own `exclude` or the project's.
+fn excludes(project: Option<&Located<RawValue>>, service: &Service, mount_point: &str) -> bool {
+    let patterns = service.x_backup.iter().chain(project).find_map(|it| it.0.get("exclude"));
+    let patterns = patterns.and_then(Value::as_array);
     let mut paths = patterns.into_iter().flatten().filter_map(Value::as_str);
-    paths.any(|path| is_same_path(path, mount_point))
+    paths.any(|path| path.starts_with('/') && Path::new(mount_point).starts_with(path))
 }
 
 fn is_global(service: &Service) -> bool {

@@ -373,6 +373,19 @@ fn each_volume_is_saved_by_one_writer_with_the_settings_of_the_project() {
 }
 
 #[test]
+fn no_inherited_backup_leaves_out_all_that_it_should_save() {
+    let services = "
+  web: {image: i, volumes: ['files:/files']}
+  worker: {image: i, volumes: ['files:/app', 'own:/app/own']}
+  cache: {image: i, volumes: ['data:/cache/pages']}";
+    let settings = json!({"to": "ops/offsite", "exclude": ["/cache"]});
+    assert_eq!(
+        inherited("backup", "x-backup: {to: ops/offsite, exclude: [/cache]}", services),
+        json!({"web": settings, "worker": settings})
+    );
+}
+
+#[test]
 fn a_top_level_key_with_an_anchor_is_only_a_template() {
     let services = "
   db: {image: i, volumes: ['data:/data'], x-backup: *nightly}

@@ -293,6 +293,7 @@ impl Plan<'_> {
             known.volumes.retain(|it| *it != directory);
             if self.holders(directory.node, &directory.source)?.iter().all(|it| it.0 == *replica) {
                 self.delete(&row);
+                self.release_file_record(directory.node, &directory.source)?;
             }
         }
 

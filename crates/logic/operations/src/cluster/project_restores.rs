@@ -150,7 +150,10 @@ impl Plan<'_> {
         let cluster = self.cluster.ok_or(PlanError::NeedsCluster)?;
         let copies = self.copies()?;
         let overlaps = |other: &DataSet| other.sources().any(|source| placed.set.overlaps(source));
-        let mut candidates = self.ranked_targets(placed, cluster, &copies)?;
+        let planned: Vec<(ReplicaKey, u64)> = (moves.values())
+            .flat_map(|(set, to)| set.members.iter().map(move |it| (it.key.clone(), *to)))
+            .collect();
+        let mut candidates = self.ranked_targets(placed, cluster, &copies, &planned)?;
         // A copy may be newer than the snapshot, so only a user can give it up.
         candidates
             .retain(|node| !copies.iter().any(|it| it.node == *node && overlaps(&it.copy.set)));
@@ -166,6 +169,7 @@ impl Plan<'_> {
                 return refused(message, "leave out `--node`, or restore one service at a time");
             }
             self.refuse_if_data(&placed.set, node, hint)?;
+            placed.set.sources().try_for_each(|it| self.refuse_if_being_removed(node, it))?;
             self.check_placement(&placed.set, node, cluster)
         };
         let mut first_refusal = None;

@@ -22,7 +22,7 @@ impl Plan<'_> {
         let copies = self.copies()?;
         let nodes = match wanted {
             Some(node) => vec![node],
-            None => self.ranked_targets(placed, cluster, &copies)?,
+            None => self.ranked_targets(placed, cluster, &copies, &[])?,
         };
         let mut first_refusal = None;
         for node in nodes.into_iter().take(MAX_TRIED) {
@@ -37,14 +37,16 @@ impl Plan<'_> {
     }
 
     /// Prefers the same architecture, then a standby or an earlier copy to start from, then few members of
-    /// the same cluster, then much of the project's other data, then little load.
+    /// the same cluster, then much of the project's other data, then little load. `planned` has the
+    /// replicas that the same decision brings to other nodes.
     pub(super) fn ranked_targets(
         &self,
         placed: &PlacedSet,
         cluster: &Cluster,
         copies: &[StoredCopy],
+        planned: &[(ReplicaKey, u64)],
     ) -> Result<Vec<u64>> {
-        let shares = self.project_shares(placed, copies)?;
+        let shares = self.project_shares(placed, copies, planned)?;
         let architecture = |node| self.read(&NODES.key(node)).ok().flatten().map(|it| it.arch);
         let others = cluster.nodes.iter().filter(|node| node.accepts() && node.id != placed.node);
         let mut nodes: Vec<u64> = others.map(|it| it.id).collect();
@@ -68,6 +70,7 @@ impl Plan<'_> {
         &self,
         placed: &PlacedSet,
         copies: &[StoredCopy],
+        planned: &[(ReplicaKey, u64)],
     ) -> Result<BTreeMap<u64, (u32, u32)>> {
         let (mut shares, first) = (BTreeMap::<u64, (u32, u32)>::new(), placed.first());
         if !self.row_exists(&RELEASES.key(&first.group))? {
@@ -83,6 +86,7 @@ impl Plan<'_> {
         let data = locations.iter().filter_map(|(replica, known)| {
             Some((replica, known.volumes.iter().max_by_key(|it| it.since)?.node))
         });
+        let data = data.chain(planned.iter().map(|(replica, node)| (replica, *node)));
         let received = copies.iter().filter(|it| it.copy.state.receives());
 
         for (replica, node) in data.chain(received.map(|it| (&it.first, it.node))) {

@@ -1,6 +1,6 @@
 //! A node's part in the removal of a volume.
 
-use smr_keyspace::{CLUSTER_RECOVERED, VOLUME_REMOVALS, VOLUMES};
+use smr_keyspace::{CLUSTER_RECOVERED, SEEDED_FILES, VOLUME_REMOVALS, VOLUMES};
 use smr_model::{Kind, NodeVolumes, ObjectKey, VolumeContents};
 
 use super::*;
@@ -60,5 +60,17 @@ fn a_volume_that_stays_is_found_again_unless_it_is_outdated() {
         let rows = keyspace.range(VOLUMES.query()).unwrap();
         let list: NodeVolumes = VOLUMES.decode(&rows[0]).unwrap();
         assert_eq!(list.volumes.get("old").map(|it| it.is_forgotten), expected);
+    }
+}
+
+#[test]
+fn the_record_of_a_volumes_files_lasts_as_long_as_the_volume() {
+    for is_deleted in [true, false] {
+        let mut keyspace = Keyspace::new(1, "");
+        keyspace.put(&SEEDED_FILES.key((1, "old")), &json!({}));
+        let seen = record(&mut keyspace, "old", false);
+        keyspace.plan(|plan| plan.end_removal("old", seen, is_deleted).unwrap());
+
+        assert_eq!(keyspace.range(SEEDED_FILES.query()).unwrap().is_empty(), is_deleted);
     }
 }

@@ -180,18 +180,9 @@ impl<'a> Execution<'a> {
             RestoreCommand::SettleData { is_complete } => {
                 let sources: Vec<_> = coverage.mounts().iter().map(source_of).collect();
                 let now = jiff::Timestamp::now();
-                let moment = snapshot.listed.view().time;
-                // A manager of the previous release refuses this, so it cannot be repeated until it works.
-                let reopen = || work.jobs.try_store(|plan| plan.reopen_files(&sources, moment));
-                let is_reopened = reopen().await.is_ok();
-                let settled = work
-                    .jobs
-                    .store(|plan| plan.settle_restored_data(&sources, is_complete, now))
-                    .await;
-                if !is_reopened && reopen().await.is_err() {
-                    tracing::warn!("the project's files may stay at their restored versions");
-                }
-                settled
+                let settle =
+                    work.jobs.store(|plan| plan.settle_restored_data(&sources, is_complete, now));
+                self.reopening_files(settle).await
             }
             RestoreCommand::Report => {
                 work.begin_step(&self.summary());
@@ -199,11 +190,10 @@ impl<'a> Execution<'a> {
                     node: work.jobs.control.node_id(),
                     as_of: snapshot.listed.view().time,
                 };
-                work.jobs
-                    .store_until(work.key.row_key().range(), |plan| {
-                        plan.report_copy(work.key, copied, &work.step())
-                    })
-                    .await
+                let report = work.jobs.store_until(work.key.row_key().range(), |plan| {
+                    plan.report_copy(work.key, copied, &work.step())
+                });
+                self.reopening_files(report).await
             }
             // Without a health check, it counts as ready while it still initializes its files.
             RestoreCommand::AwaitReplica => {
@@ -222,6 +212,22 @@ impl<'a> Execution<'a> {
                     .map_err(with_way_back)
             }
         }
+    }
+
+    /// Awaits a decision that makes the restored volumes count as data. The project's later edits must
+    /// be written to those again.
+    async fn reopening_files(&self, decision: impl Future<Output = Result>) -> Result {
+        let sources: Vec<_> = self.coverage.mounts().iter().map(source_of).collect();
+        let (jobs, moment) = (&self.backups.work.jobs, self.snapshot.listed.view().time);
+
+        // A manager of the previous release refuses this, so it cannot be repeated until it works.
+        let reopen = || jobs.try_store(|plan| plan.reopen_files(&sources, moment));
+        let is_reopened = reopen().await.is_ok();
+        let decided = decision.await;
+        if !is_reopened && reopen().await.is_err() {
+            tracing::warn!("the project's files may stay at their restored versions");
+        }
+        decided
     }
 
     fn dump_load(&self) -> Result<DumpLoad<'_>> {
