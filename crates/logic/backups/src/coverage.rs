@@ -57,6 +57,17 @@ impl Coverage {
         excludes.map(|pattern| format!("--exclude={pattern}")).chain(self.paths()).collect()
     }
 
+    /// Returns the arguments of `find` that list the files with content, also the excluded ones.
+    pub fn find_arguments(&self) -> Vec<String> {
+        let mut arguments = self.paths();
+        for target in &self.targets {
+            arguments.extend(["-path".to_owned(), patterns::escape(target)]);
+            arguments.extend(["-prune", "-o"].map(str::to_owned));
+        }
+        arguments.extend(["-type", "f", "!", "-size", "0", "-print"].map(str::to_owned));
+        arguments
+    }
+
     /// Returns the arguments of `restic restore` that leave the backup target alone.
     pub fn restore_arguments(&self) -> Vec<String> {
         let below_root = |path: &String| patterns::escape(path.replacen("/data", "", 1).as_str());

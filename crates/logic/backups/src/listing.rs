@@ -39,6 +39,19 @@ struct Summary {
 }
 
 impl ListedSnapshot {
+    /// Returns whether its patterns have left out all that its directories had. Earlier releases made such.
+    pub fn excludes_every_file(&self) -> bool {
+        let matcher = crate::patterns::Matcher::new(&self.excludes);
+        // No pattern is meant for these names.
+        let is_left_out = |path: &String| {
+            ["\u{1}", "\u{2}\u{3}"].iter().all(|name| matcher.matches(&format!("{path}/{name}")))
+        };
+
+        self.summary.total_bytes_processed == 0
+            && !self.excludes.iter().any(|it| it.starts_with('!'))
+            && self.paths.iter().all(is_left_out)
+    }
+
     fn has_tag(&self, tag: &str) -> bool {
         self.tags.iter().any(|own| own == tag)
     }

@@ -173,3 +173,26 @@ fn a_backup_that_the_cluster_does_not_know_is_restored_only_by_its_id() {
     assert!(error.contains("bbbb, is unknown") && error.contains("such as aaaa"), "{error}");
     assert_eq!(choose(&all, "db-1", Some("bbbb")).unwrap().id, "bbbb");
 }
+
+#[test]
+fn a_snapshot_is_useless_if_its_patterns_match_every_file() {
+    let is_useless = |excludes: &[&str]| {
+        let snapshot = json!({"paths": ["/data/a", "/data/b"], "excludes": excludes});
+        serde_json::from_value::<crate::ListedSnapshot>(snapshot).unwrap().excludes_every_file()
+    };
+
+    assert!(is_useless(&["/data/a/**/*", "/data/b/*"]) && is_useless(&["*"]));
+    assert!(!is_useless(&[]) && !is_useless(&["/data/a/**/*", "/data/b/**/*.tmp"]));
+    assert!(!is_useless(&["*", "!*.db"]));
+}
+
+#[test]
+fn the_search_for_files_skips_only_the_backup_target() {
+    let (source, target) = ("/disk".to_owned(), "/files".to_owned());
+    let mounts = [Mount { kind: MountKind::Bind, source, target, ..Mount::default() }];
+    let coverage = Coverage::new(&mounts, &["*.tmp".to_owned()], Some("/disk/backups"));
+
+    let root = data_path("/files");
+    let expected = format!("{root} -path {root}/backups -prune -o -type f ! -size 0 -print");
+    assert_eq!(coverage.find_arguments().join(" "), expected);
+}

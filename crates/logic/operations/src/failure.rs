@@ -166,6 +166,8 @@ pub enum Failure {
     EmptySnapshot,
     /// `exclude` or the target covers every volume.
     AllExcluded,
+    /// The volumes have files, and `exclude` matches them all.
+    AllFilesExcluded,
     /// A restore cannot read its snapshot.
     NotVerified(Box<Self>),
     /// A restore cannot save the data that it would replace.
@@ -332,6 +334,9 @@ impl Failure {
                 "the snapshot has no files, because its `exclude` matched them all".to_owned()
             }
             Self::AllExcluded => "`exclude` leaves no volume to back up".to_owned(),
+            Self::AllFilesExcluded => {
+                "nothing was saved, because `exclude` matches every file in the volumes; narrow its patterns".to_owned()
+            }
             Self::NotVerified(cause) => {
                 format!("nothing was changed, because the snapshot cannot be read: {}; `--snapshot` chooses another", cause.describe(mask))
             }

@@ -18,7 +18,10 @@ use crate::{
     own_names::{NamePlace, RENAME_LABEL, label_mistake},
     port_ranges,
     schedule::pipes::has_unchecked_pipe,
-    spec::{ContainersSpec, Port, Route, SpreadKind, Strategy, UpdateOrder, Volume, VolumeType},
+    spec::{
+        BackupMode, ContainersSpec, Port, Route, SpreadKind, Strategy, UpdateOrder, Volume,
+        VolumeType,
+    },
 };
 
 /// One such setting.
@@ -39,6 +42,7 @@ enum Cause {
     PipeInDump,
     PipeInLoad,
     VolumesBesideDump,
+    ExcludesEverything,
     PortBesideGuard { port: String, route: String },
     AllPortsBesideGuard { route: String },
     AllowsEverybody { route: String },
@@ -171,6 +175,18 @@ impl Hazards {
     fn check_backup(&mut self, spec: &ContainersSpec) {
         let Some(backup) = &spec.backup else { return };
 
+        // A later negation includes some files again.
+        let mut last = backup.exclude.iter().rev().take_while(|it| !it.starts_with('!'));
+        if backup.mode != BackupMode::Dump
+            && let Some(pattern) = last.find(|it| matches_everything(it))
+        {
+            self.add(
+                Cause::ExcludesEverything,
+                "spec.backup.exclude",
+                format!("`{pattern}` matches every file, so the backup would save nothing"),
+                "name only what to leave out, such as `*.tmp`; or remove the backup",
+            );
+        }
         if has_unchecked_pipe(&backup.dump) {
             self.add(
                 Cause::PipeInDump,
@@ -357,6 +373,17 @@ impl Hazards {
     }
 }
 
+/// Returns whether a pattern of `exclude` matches every file, wherever the volumes are mounted.
+fn matches_everything(pattern: &str) -> bool {
+    let names: Vec<&str> = pattern.split('/').filter(|it| !matches!(*it, "" | ".")).collect();
+    let is_any_name =
+        |name: &str| name.contains('*') && matches!(&*name.replace('*', ""), "" | "?");
+
+    (pattern.starts_with('/') || !names.is_empty())
+        && names.iter().all(|name| is_any_name(name))
+        && names.iter().filter(|name| **name != "**").count() <= 1
+}
+
 /// Returns whether a well-known database may keep its files at this path, whatever is mounted there.
 pub fn is_database_directory(image: &str, mount_point: &str) -> bool {
     let mount_point = mount_point.to_owned();
@@ -492,6 +519,24 @@ mod tests {
 
         assert_eq!(paths("redis", "start-first"), ["spec.update.order"]);
         assert!(paths("redis", "stop-first").is_empty() && paths("web", "start-first").is_empty());
+    }
+
+    #[test]
+    fn a_backup_may_not_exclude_every_file() {
+        let is_hazard = |exclude: &str| {
+            let exclude: Vec<&str> = exclude.split(' ').collect();
+            let spec = json!({"image": "web", "backup": {"to": "ops/offsite", "exclude": exclude}});
+            let meta = json!({"group": "shop", "name": "web"});
+            let document = json!({"kind": "containers", "meta": meta, "spec": spec});
+            !hazards(&serde_json::from_value(document).unwrap()).is_empty()
+        };
+
+        for exclude in ["*", "**", "/", "/*", "/**", "**/*", "./*", "?*", "a *", "!a *"] {
+            assert!(is_hazard(exclude), "{exclude}");
+        }
+        for exclude in ["*.tmp", "*/*", "/cache/*", ".", "?", "* !*.db"] {
+            assert!(!is_hazard(exclude), "{exclude}");
+        }
     }
 
     #[test]

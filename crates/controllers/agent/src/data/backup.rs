@@ -9,7 +9,7 @@ use smr_operations::{BackupCommand, Failure, VolumeBackup};
 use smr_reconcile::ContainerKind;
 use tokio::time::{Instant, timeout};
 
-use super::{Backups, Result, commands::Output, helper_mounts, words};
+use super::{Backups, Result, commands::Output, helper_mounts, shell, words};
 
 /// Every backup with a multiple of this as its number also frees the space of removed snapshots.
 const PRUNE_EVERY: u64 = 7;
@@ -48,6 +48,9 @@ impl Backups<'_> {
         let helper = self.start_helper(read, Some(&replica), Vec::new()).await?;
         let before = self.open_repository(true).await?;
         self.choose_series(&mounts, &covered, &before)?;
+        let may_lose_all = mode != BackupMode::Dump
+            && !self.settings.exclude.is_empty()
+            && self.has_files(&coverage).await?;
         let alone = OnceLock::new();
         let save = self.save(Passes {
             coverage: &coverage,
@@ -61,6 +64,10 @@ impl Backups<'_> {
         let ((id, bytes), downtime) =
             work.with_access(&mounts, ContainerKind::Reader, Box::pin(save)).await?;
         let after_hook = work.release().await;
+        // The service may have written its first file, or deleted its last, during the backup.
+        if may_lose_all && bytes == 0 && self.has_files(&coverage).await? {
+            return Err(Failure::AllFilesExcluded);
+        }
         if !may_be_empty
             && bytes == 0
             && before.latest(&self.series).is_some_and(|latest| latest.view().bytes > 0)
@@ -111,6 +118,12 @@ impl Backups<'_> {
             downtime.unwrap_or_default()
         ));
         Ok(snapshot)
+    }
+
+    /// Returns whether the volumes have a file with content, whatever `exclude` says.
+    async fn has_files(&self, coverage: &Coverage) -> Result<bool> {
+        let first = shell(r#"find "$@" | head -n 1"#, coverage.find_arguments());
+        Ok(!self.in_helper(&first).await?.is_empty())
     }
 
     /// Returns the id and the size of a snapshot that is not yet tagged as complete, and how long the

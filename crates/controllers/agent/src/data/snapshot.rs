@@ -87,7 +87,9 @@ impl Backups<'_> {
                 }
             })
             .await?;
-            if snapshot.volumes.is_empty() {
+            // Its restore would only delete files.
+            let has_nothing = snapshot.files.is_empty() && listed.excludes_every_file();
+            if snapshot.volumes.is_empty() || has_nothing {
                 return Err(Failure::EmptySnapshot);
             }
         }
