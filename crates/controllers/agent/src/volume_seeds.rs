@@ -184,6 +184,9 @@ impl VolumeSeeds {
                 None => SeededFiles::first_seen(&release),
             },
         };
+        if mount.kind == MountKind::Bind {
+            files.spare_databases(&release);
+        }
         if let Some(moment) = record.row.rewound_to {
             files.rewind(moment);
         }

@@ -50,7 +50,7 @@ impl<'a> ComposeFiles<'a> {
 }
 
 impl Files for ComposeFiles<'_> {
-    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
+    fn read_stored(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
         if !self.fs.is_allowed(path) {
             return Err(OUTSIDE_MESSAGE.to_owned());
         }
@@ -70,6 +70,11 @@ impl Files for ComposeFiles<'_> {
                 self.fs.read(path).map_err(|error| format!("cannot be read: {error}"))?
             }
         };
+        Ok(Some(bytes))
+    }
+
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
+        let Some(bytes) = self.read_stored(path)? else { return Ok(None) };
         let text = match String::from_utf8(bytes) {
             Ok(text) => text,
             Err(error) => return Ok(Some(error.into_bytes())),

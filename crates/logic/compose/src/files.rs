@@ -14,6 +14,11 @@ pub trait Files {
     /// Returns a short reason if the file cannot be read.
     fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String>;
 
+    /// Like [`read`](Self::read), but returns an encrypted file as it is stored.
+    fn read_stored(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
+        self.read(path)
+    }
+
     /// Returns the type and metadata of the entry at `path`.
     fn entry(&self, path: &Path) -> Entry;
 

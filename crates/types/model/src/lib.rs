@@ -120,7 +120,8 @@ pub use ports::{
 pub use problem_subject::{ProblemScope, ProblemSubject};
 pub use project_directories::{DirectoryMount, DirectorySource, ProjectDirectories};
 pub use project_files::{
-    FileRecord, FileSide, FileSync, KEPT_SUFFIX, SyncReport, is_data_file, is_placeholder_file,
+    FileRecord, FileSide, FileSync, KEPT_SUFFIX, LocalFiles, SyncReport, file_digest, is_data_file,
+    is_placeholder_file,
 };
 pub use project_variables::{AppliedVariables, SealedVariables, UnsetVariable, VariableUse};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};

@@ -53,6 +53,9 @@ pub struct DirectoryMount {
     /// Its user and group on that machine, if the service could do with them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<(u32, u32)>,
+    /// Its files, if the receiving node mounts it in place. Only its first mount has them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub local: Option<crate::LocalFiles>,
 }
 
 /// A definition has no field for them, and a URL is too short for a large project.

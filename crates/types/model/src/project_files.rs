@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use sha2::{Digest as _, Sha256};
 
 /// Ends the name of a volume with the files that smr has replaced although it had not written them.
 pub const KEPT_SUFFIX: &str = ".smr.kept";
@@ -67,6 +69,52 @@ impl FileRecord {
         self.decisions.extend(meant.iter().map(|it| (it.clone(), side)));
         meant
     }
+}
+
+/// What a node's own directory or file had when the project was applied on that machine.
+///
+/// Without it, the first apply from another machine could not tell its edits from the service's.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct LocalFiles {
+    /// The path on the host.
+    pub source: String,
+    /// The [`file_digest`] of each file. The path of a single mounted file is empty.
+    pub digests: BTreeMap<String, String>,
+}
+
+impl LocalFiles {
+    /// The field with a path's digests, oldest first, in the decrypted [`FileRecord::sealed`].
+    const FIELD: &str = "applied";
+    const MAX_VERSIONS: usize = 20;
+
+    /// Adds the digests to a decrypted record. The other fields of a path are the node's.
+    pub fn add_to(&self, record: &mut BTreeMap<String, Map<String, Value>>) {
+        // A directory that has outgrown the limits of an upload has no digests.
+        if !self.digests.is_empty() {
+            record.retain(|path, fields| {
+                self.digests.contains_key(path) || fields.keys().any(|it| it != Self::FIELD)
+            });
+        }
+
+        for (path, digest) in &self.digests {
+            let fields = record.entry(path.clone()).or_default();
+            let mut versions: Vec<Value> =
+                fields.get(Self::FIELD).and_then(Value::as_array).cloned().unwrap_or_default();
+            versions.retain(|it| it.as_str() != Some(digest.as_str()));
+            versions.push(Value::from(digest.as_str()));
+
+            let last = versions.split_off(versions.len().saturating_sub(Self::MAX_VERSIONS));
+            fields.insert(Self::FIELD.to_owned(), Value::Array(last));
+        }
+    }
+}
+
+/// Returns the digest by which records know a version of a file: the first 16 hex digits of its SHA-256.
+pub fn file_digest(bytes: &[u8]) -> String {
+    let start =
+        Sha256::digest(bytes).iter().take(8).fold(0_u64, |all, it| (all << 8) | u64::from(*it));
+    format!("{start:016x}")
 }
 
 /// How far the project's files have reached a replica.

@@ -1,12 +1,14 @@
 //! Decisions about files that both a project and its service have changed.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
+use serde_json::{Map, Value};
 use smr_keyspace::{REPLICA_FILES, RowKey, SEEDED_FILES};
-use smr_model::{FileRecord, FileSide, Kind, ObjectKey};
+use smr_model::{FileRecord, FileSide, Kind, LocalFiles, ObjectKey};
 use smr_operations::Plan;
+use smr_pki::ExposeSecret as _;
 use smr_planning::Actor;
-use smr_wire::{FileResolve, FileResolved};
+use smr_wire::{FileResolve, FileResolved, Warning};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{DataHandle, Error};
@@ -14,7 +16,52 @@ use crate::{DataHandle, Error};
 /// How long a request waits for the nodes with the files.
 const NODE_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// An error of the store, or of a record's content.
+type RecordError = Box<dyn std::error::Error + Send + Sync>;
+
 impl DataHandle<'_> {
+    /// Records what this node's directories had at an apply. That is stored, so a failure only warns.
+    pub(crate) async fn record_local_files(self, all: Vec<LocalFiles>) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        for files in &all {
+            if let Err(error) = self.record_digests(files).await {
+                let message = format!(
+                    "the files in `{}` were not recorded: {error}; apply here again before you apply from another machine",
+                    files.source
+                );
+                warnings.push(Warning { message });
+            }
+        }
+        warnings
+    }
+
+    async fn record_digests(self, files: &LocalFiles) -> Result<(), RecordError> {
+        let key = SEEDED_FILES.key((self.control.node_id(), files.source.as_str()));
+        let mut record: FileRecord = self.control.row(&key)?.unwrap_or_default();
+
+        let mut before = BTreeMap::<String, Map<String, Value>>::new();
+        if !record.sealed.is_empty() {
+            let plain = self.control.data_key().decrypt(FileRecord::BINDING, &record.sealed)?;
+            before = serde_json::from_slice(plain.expose_secret())?;
+        }
+        let mut content = before.clone();
+        files.add_to(&mut content);
+        if content == before && !record.sealed.is_empty() {
+            return Ok(());
+        }
+
+        let plain = serde_json::to_vec(&content)?;
+        record.sealed = self.control.data_key().encrypt(FileRecord::BINDING, &plain)?;
+        if record.sealed.len() > FileRecord::MAX_BYTES {
+            return Err("their record would exceed 3 MiB".into());
+        }
+
+        let done = FileRecord::default();
+        let decide = |plan: &mut Plan<'_>| plan.store_file_record(&key, &done, Some(&record));
+        self.store_decision("files", decide).await?;
+        Ok(())
+    }
+
     /// Stores which version of some files a service gets, and waits a little for its nodes.
     ///
     /// # Errors

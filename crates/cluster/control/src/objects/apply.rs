@@ -67,7 +67,12 @@ impl<'a> ObjectsHandle<'a> {
 
         let mut choosing_ports = self.control.planner().services_choosing_ports(&request)?;
         choosing_ports.retain(|_| !request.dry_run);
+        let mounts = request.compose.directories.iter_mut();
+        let mut local_files: Vec<_> = mounts.filter_map(|it| it.local.take()).collect();
+        local_files.retain(|_| !request.dry_run);
+
         let mut response = self.propose(request, Answers { digests, neighbours }, actor).await?;
+        warnings.extend(Box::pin(self.control.data().record_local_files(local_files)).await);
         for service in &choosing_ports {
             // The problem then stays in `status`, and the next apply tries again.
             if let Err(error) = self.control.projects().record_chosen_ports(service).await {

@@ -277,3 +277,28 @@ async fn a_backup_needs_its_target() {
     let db = service("db", "volumes: ['/rows:/data'], backup: {to: ops/ofsite}");
     assert!(apply(&it, "shop", &db).await.unwrap().contains("every backup would fail"));
 }
+
+#[tokio::test]
+async fn an_apply_on_a_node_records_the_digests_of_its_directories() {
+    let it = control().await;
+    node(&it, 1, 1 << 30).await;
+    let digests = [("passwd".to_owned(), smr_model::file_digest(b"one"))].into();
+    let mount = DirectoryMount {
+        group: "shop".to_owned(),
+        service: "db".to_owned(),
+        mount_point: "/data".to_owned(),
+        path: "data".to_owned(),
+        written: "./data".to_owned(),
+        local: Some(smr_model::LocalFiles { source: "/shop/data".to_owned(), digests }),
+        ..DirectoryMount::default()
+    };
+    let text = mount.to_comment() + &service("db", "volumes: ['/shop/data:/data']");
+    let row = smr_keyspace::SEEDED_FILES.key((it.node_id(), "/shop/data"));
+
+    assert_eq!(apply(&it, "shop", &text).await, None);
+    let first = it.row(&row).unwrap().unwrap();
+    assert!(!first.sealed.is_empty() && !first.sealed.contains("passwd"));
+
+    assert_eq!(apply(&it, "shop", &text).await, None);
+    assert_eq!(it.row(&row).unwrap().unwrap(), first, "an unchanged apply writes nothing");
+}

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use smr_engine::VolumeFile;
+pub(super) use smr_model::file_digest as digest;
 use smr_model::{ContainerFile, FileSide, is_data_file, is_placeholder_file};
 
 /// How many versions of a file are recognized as the project's.
@@ -30,6 +30,10 @@ pub(super) struct SeededFiles(BTreeMap<String, History>);
 #[serde(default)]
 struct History {
     shipped: Shipped,
+    /// The digests of what a node's own file had at the applies on that node, oldest first:
+    /// see [`smr_model::LocalFiles`]. The service may have written these too, so none is ever deleted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    applied: Vec<String>,
     /// The version that needs nothing more; `None` if that is the file's absence.
     #[serde(skip_serializing_if = "Option::is_none")]
     settled: Option<Version>,
@@ -87,10 +91,6 @@ pub(super) struct LocalRecord {
 struct LocalFile {
     digest: String,
     mode: u32,
-}
-
-pub(super) fn digest(bytes: &[u8]) -> String {
-    shortened(hex::encode(Sha256::digest(bytes)))
 }
 
 fn shortened(digest: String) -> String {
@@ -160,6 +160,17 @@ impl SeededFiles {
         Self(all)
     }
 
+    /// Keeps the databases and logs of the first upload out of a node's own directory. Another
+    /// machine's write-ahead log would damage the database there.
+    pub(super) fn spare_databases(&mut self, release: &Release<'_>) {
+        if self.0.values().any(|it| !it.shipped.0.is_empty()) {
+            return;
+        }
+        for (path, file) in release.iter().filter(|(path, _)| is_data_file(path)) {
+            self.0.entry((*path).to_owned()).or_default().first_seen = Some(Version::of(file));
+        }
+    }
+
     /// Reopens what was settled after the moment of the data.
     pub(super) fn rewind(&mut self, moment: Timestamp) {
         for history in self.0.values_mut() {
@@ -220,6 +231,10 @@ impl SeededFiles {
             Some(FileSide::Project) | None => {}
         }
 
+        if !is_shipped && let Some(verdict) = history.judge_by_applies(bytes, &version) {
+            return verdict;
+        }
+
         let belongs_to_service = is_data_file(path) || is_placeholder_file(path);
         if history.first_seen.as_ref() == Some(&version) {
             return if belongs_to_service { Verdict::Settle } else { Verdict::Differs };
@@ -249,7 +264,8 @@ impl SeededFiles {
         if let Some(history) = self.0.get_mut(path) {
             let shipped = std::mem::take(&mut history.shipped);
             let settled = release.get(path).copied().map(Version::of);
-            *history = History { shipped, settled, at: Some(now), ..History::default() };
+            let applied = std::mem::take(&mut history.applied);
+            *history = History { shipped, applied, settled, at: Some(now), ..History::default() };
         }
     }
 
@@ -276,6 +292,19 @@ impl SeededFiles {
 }
 
 impl History {
+    /// Judges a file that differs from the release by what the applies on its node have seen.
+    fn judge_by_applies(&self, bytes: Option<&[u8]>, wanted: &Version) -> Option<Verdict> {
+        let position = |digest: &str| self.applied.iter().position(|it| it == digest);
+
+        let Some(present) = bytes.and_then(|it| position(&digest(it))) else {
+            let is_unedited = self.settled.is_none() && self.applied.last() == Some(&wanted.0);
+            return is_unedited.then_some(Verdict::Settle);
+        };
+        // The other machine lacks a change that was made on the node.
+        let is_behind = position(&wanted.0).is_some_and(|it| it < present);
+        Some(if is_behind { Verdict::Conflict } else { Verdict::Replace })
+    }
+
     fn judge_deletion(&self, is_shipped: bool, release: &Release<'_>) -> Verdict {
         // A clean checkout lacks what Git ignores, such as data and keys. That is no request to delete it.
         let is_clean_checkout =
@@ -296,6 +325,8 @@ impl History {
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest as _, Sha256};
+
     use super::*;
 
     /// A volume and its record. Files are written as `path=content`, separated by spaces.
@@ -337,6 +368,16 @@ mod tests {
 
         fn has(&self, text: &str) -> bool {
             self.files == files(text).iter().map(entry).collect::<BTreeMap<_, _>>()
+        }
+
+        /// Has these files when the project is applied on its node.
+        fn apply_on_node(&mut self, text: &str) {
+            self.set(text);
+            let digests =
+                files(text).iter().map(|it| (it.path.clone(), digest(&it.bytes()))).collect();
+            let mut stored = serde_json::from_value(serde_json::json!(self.record)).unwrap();
+            smr_model::LocalFiles { source: String::new(), digests }.add_to(&mut stored);
+            self.record = serde_json::from_value(serde_json::json!(stored)).unwrap();
         }
 
         fn now(&mut self) -> Timestamp {
@@ -424,6 +465,20 @@ mod tests {
         assert!(volume.has("same=1 other=x"));
         assert_eq!(volume.sync("same=2 other=2 missing=2", None), "Conflict other");
         assert!(volume.has("same=2 other=x missing=2"));
+    }
+
+    #[test]
+    fn the_first_upload_brings_its_edits_to_a_project_that_was_applied_on_its_node() {
+        let mut volume = Volume::default();
+        volume.apply_on_node("passwd=1 own=1 both=1 later=1");
+        volume.apply_on_node("passwd=1 own=1 both=1 later=2 upload=1");
+        volume.set("passwd=1 own=x both=x later=2 upload=1");
+
+        let next = "passwd=2 own=1 both=2 later=1 new=1 a.db-wal=1";
+        volume.record.spare_databases(&release(&files(next)));
+
+        assert_eq!(volume.sync(next, None), "Conflict both, Conflict later, Replace passwd");
+        assert!(volume.has("passwd=2 own=x both=x later=2 upload=1 new=1"));
     }
 
     #[test]

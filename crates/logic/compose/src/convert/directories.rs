@@ -5,9 +5,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_model::DirectoryMount;
+use smr_model::{DirectoryMount, LocalFiles, file_digest, is_data_file, is_placeholder_file};
 
-use super::{Converter, Object, fit_object_name, object_name, sanitized_name, service_object_name};
+use super::{
+    Converter, Object, content::MAX_FILE_BYTES, fit_object_name, object_name, sanitized_name,
+    service_object_name,
+};
 use crate::{
     document::{Map, Yaml},
     files::{Entry, resolve},
@@ -48,8 +51,14 @@ pub(super) fn numeric_user(user: &str) -> Option<(u32, u32)> {
 }
 
 impl Converter<'_> {
-    /// Notes which directory a mount stands for.
-    pub(super) fn track_directory(&mut self, name: &str, mount: &Located<Mount>, path: &FilePath) {
+    /// Notes which directory a mount stands for. With `is_in_place`, the node mounts the original.
+    pub(super) fn track_directory(
+        &mut self,
+        name: &str,
+        mount: &Located<Mount>,
+        path: &FilePath,
+        is_in_place: bool,
+    ) {
         let (at, service) = (&mount.location, service_object_name(&self.group, name));
         let mut ignored = Vec::new();
         if !matches!(self.files.entry(&path.path), Entry::File { .. }) {
@@ -69,6 +78,8 @@ impl Converter<'_> {
         let owner = self.files.owner(&path.path);
         let owner = owner.filter(|(user, group)| is_capable && *user.max(group) <= 0xffff);
 
+        let local = if is_in_place { self.local_files(&path.path) } else { None };
+
         self.directory_mounts.entry(service.clone()).or_default().push(DirectoryMount {
             group: self.group.clone(),
             service,
@@ -81,7 +92,39 @@ impl Converter<'_> {
             executable,
             private,
             owner,
+            local,
         });
+    }
+
+    /// Returns the digests of what another machine could upload, unless an earlier mount has them.
+    fn local_files(&self, root: &Path) -> Option<LocalFiles> {
+        let source = root.display().to_string().trim_end_matches('/').to_owned();
+        let mut earlier =
+            self.directory_mounts.values().flatten().filter_map(|it| it.local.as_ref());
+        if earlier.any(|it| it.source == source) {
+            return None;
+        }
+
+        let mut found: Vec<(String, PathBuf)> = Vec::new();
+        match self.files.entry(root) {
+            Entry::File { size, .. } if size <= MAX_FILE_BYTES && !is_data_file(&source) => {
+                found.push((String::new(), root.to_owned()));
+            }
+            Entry::Directory(_) => {
+                if let Ok(listed) = &*self.directories.list_files(root, self.files) {
+                    found.extend(listed.iter().map(|it| (it.path.clone(), root.join(&it.path))));
+                }
+            }
+            Entry::Missing => {}
+            Entry::File { .. } | Entry::Other => return None,
+        }
+        found.retain(|(path, _)| !is_data_file(path) && !is_placeholder_file(path));
+
+        // A file without a digest is never replaced, so one that cannot be read is no error.
+        let digests = found.into_iter().filter_map(|(path, whole)| {
+            Some((path, file_digest(&self.files.read_stored(&whole).ok()??)))
+        });
+        Some(LocalFiles { source, digests: digests.collect() })
     }
 
     /// Returns the executable files of a directory, unless all are, and its private files.

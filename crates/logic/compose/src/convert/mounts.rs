@@ -356,7 +356,8 @@ impl<'p> Converter<'p> {
                     _ => false,
                 };
                 if is_tracked {
-                    self.track_directory(name, mount, &path);
+                    let is_in_place = local && matches!(destination, Destination::Host { .. });
+                    self.track_directory(name, mount, &path, is_in_place);
                 }
 
                 match destination {
