@@ -6,6 +6,8 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::{CopyState, DataSet, ReplicaKey, VolumeCopy};
+
 /// Network file systems of the `local` driver, on which every node sees the same files.
 const NETWORK_FILESYSTEMS: [&str; 6] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs"];
 
@@ -49,6 +51,36 @@ pub struct VolumeRemoval {
     /// Whether the volume was a copy, or forgotten. If smr may not delete it, it is still nobody's data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,
+    /// The record of the copy that the volume was a part of, with its first replica.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<(ReplicaKey, VolumeCopy)>,
+}
+
+impl VolumeRemoval {
+    /// Returns the record that keeps replicas off the volume `name`, if that is a copy which smr may not
+    /// delete. `stored` is what has remained of the record, or returned with another volume.
+    pub fn left_copy(&self, name: &str, stored: Option<VolumeCopy>) -> Option<VolumeCopy> {
+        let (_, former) = self.copy.as_ref()?;
+        let volume = former.set.volumes.iter().find(|it| it.source == name)?;
+        let mut copy = stored.unwrap_or_else(|| {
+            let set = DataSet { volumes: Vec::new(), ..former.set.clone() };
+            let begun = VolumeCopy::begun(CopyState::Diverged, set, None, former.since);
+            VolumeCopy { as_of: former.as_of, ..begun }
+        });
+        // Its node would empty the volume, or take it for the data.
+        if matches!(copy.state, CopyState::Discarded | CopyState::Promoted) {
+            return None;
+        }
+
+        copy.deleted.remove(name);
+        if !copy.set.has_source(name) {
+            copy.set.volumes.push(volume.clone());
+            copy.set.volumes.sort_by(|one, other| one.source.cmp(&other.source));
+            copy.owned.extend(former.owned.iter().filter(|it| *it == name).cloned());
+            copy.ids.extend(former.ids.get(name).map(|id| (name.to_owned(), id.clone())));
+        }
+        Some(copy)
+    }
 }
 
 /// A cluster-wide search for volumes, so that a replica can be placed where its data is.

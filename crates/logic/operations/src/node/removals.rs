@@ -1,7 +1,7 @@
 //! When a node carries out the recorded removal of a volume, and what keeps others off it until then.
 
-use smr_keyspace::{CLUSTER_RECOVERED, OBJECTS, VOLUME_REMOVALS, VOLUMES};
-use smr_model::CopyState;
+use smr_keyspace::{CLUSTER_RECOVERED, COPIES, OBJECTS, VOLUME_REMOVALS, VOLUMES};
+use smr_model::{CopyState, VolumeRemoval};
 
 use crate::plan::{Plan, Result, refused};
 
@@ -60,7 +60,7 @@ impl Plan<'_> {
         let Some(stored) = self.guard_raw(&row)?.filter(|it| it.mod_revision == seen) else {
             return Ok(());
         };
-        let is_outdated = VOLUME_REMOVALS.decode(&stored)?.is_outdated;
+        let removal: VolumeRemoval = VOLUME_REMOVALS.decode(&stored)?;
         self.delete(&row);
 
         let before = self.guard(&VOLUMES.key(node))?.unwrap_or_default();
@@ -68,12 +68,32 @@ impl Plan<'_> {
         if is_deleted {
             list.volumes.remove(name);
             self.release_volume(node, name)?;
-        } else if let Some(listed) = list.volumes.get_mut(name) {
-            listed.is_forgotten &= is_outdated;
+        } else {
+            if let Some(listed) = list.volumes.get_mut(name) {
+                listed.is_forgotten &= removal.is_outdated;
+            }
+            self.record_left_copy(name, &removal)?;
         }
 
         if list != before {
             self.put(&VOLUMES.key(node), &list);
+        }
+        Ok(())
+    }
+
+    /// Records a copy again that has not been deleted. A new replica would take it for its data.
+    fn record_left_copy(&mut self, name: &str, removal: &VolumeRemoval) -> Result {
+        let node = self.records.node_id();
+        let Some((first, _)) = &removal.copy else { return Ok(()) };
+        if !self.holders(node, name)?.is_empty() {
+            return Ok(());
+        }
+
+        let row = COPIES.key((first, node));
+        let stored = self.guard(&row)?;
+        let left = removal.left_copy(name, stored.clone());
+        if let Some(copy) = left.filter(|it| stored.as_ref() != Some(it)) {
+            self.put(&row, &copy);
         }
         Ok(())
     }

@@ -74,3 +74,29 @@ fn the_record_of_a_volumes_files_lasts_as_long_as_the_volume() {
         assert_eq!(keyspace.range(SEEDED_FILES.query()).unwrap().is_empty(), is_deleted);
     }
 }
+
+#[test]
+fn nothing_starts_on_a_copy_that_its_node_may_not_delete() {
+    let mut keyspace = Keyspace::new(1, "");
+    let (names, now) = (["a", "b", "deleted"], keyspace.now());
+    let volume =
+        |name: &str| smr_model::CopiedVolume { source: name.to_owned(), is_directory: false };
+    let set = smr_model::DataSet { volumes: names.map(volume).into(), ..Default::default() };
+    let copy = smr_model::VolumeCopy::begun(CopyState::Standby, set, None, now);
+
+    for name in names {
+        let object = ObjectKey::new(Kind::Volume, "g", name);
+        let removal = json!({"object": object, "isOutdated": true, "copy": [db(1), copy]});
+        keyspace.put(&VOLUME_REMOVALS.key((1, name)), &removal);
+        let seen = keyspace.revision();
+        keyspace.plan(|plan| plan.end_removal(name, seen, name == "deleted").unwrap());
+    }
+
+    let is_refused = names.map(|name| {
+        let verdict = keyspace
+            .plan(|plan| plan.judge_start(&db(1), name, VolumeContents::Unread, now).unwrap());
+        matches!(verdict, StartVerdict::Refused(_))
+    });
+    assert_eq!(is_refused, [true, true, false]);
+    assert_eq!(keyspace.plan(|plan| plan.copies().unwrap())[0].copy.state, CopyState::Diverged);
+}

@@ -10,7 +10,8 @@ use smr_keyspace::{
     CLUSTER_RECOVERED, COPIES, LOCATIONS, MEMBERS, OBJECTS, VOLUME_DATA, VOLUME_REMOVALS, VOLUMES,
 };
 use smr_model::{
-    CopyState, Feature, Kind, ListedVolume, ObjectKey, Spec, VolumeOrigin, VolumeRemoval,
+    CopyState, Feature, Kind, ListedVolume, ObjectKey, ReplicaKey, Spec, VolumeCopy, VolumeOrigin,
+    VolumeRemoval,
 };
 use smr_reconcile::is_mounted_by;
 
@@ -18,6 +19,9 @@ use crate::{Error, Planner, TxnPart};
 
 /// By node and volume name, whether what the node has is outdated: a copy, or forgotten data.
 type Places = BTreeMap<(u64, String), bool>;
+
+/// By node and volume name, the record of the copy that it is a part of.
+type Copies = BTreeMap<(u64, String), (ReplicaKey, VolumeCopy)>;
 
 impl Planner<'_> {
     /// Adds the removal of the volumes among `deleting` to `last`, the part that is committed last.
@@ -42,7 +46,7 @@ impl Planner<'_> {
 
         let (mut part, mut places) = (TxnPart::default(), Places::new());
         self.release_data(&names, &mut places, &mut part)?;
-        self.release_copies(&names, &mut places, &mut part)?;
+        let mut copies = self.release_copies(&names, &mut places, &mut part)?;
         self.hide_from_searches(&names, &mut places, &mut part)?;
 
         let recovery = self.raw_row(&CLUSTER_RECOVERED)?.map(|kv| kv.value).unwrap_or_default();
@@ -51,10 +55,12 @@ impl Planner<'_> {
             let row = VOLUME_REMOVALS.key((node, &name));
             // A node that has yet to carry out an earlier removal has had no new data since.
             let earlier = self.row(&row)?.filter(|it| it.recovery == recovery);
-            let is_outdated = earlier.map_or(is_outdated, |it| it.is_outdated);
+            let now = (is_outdated, copies.remove(&(node, name.clone())));
+            let (is_outdated, copy) = earlier.map_or(now, |it| (it.is_outdated, it.copy));
 
             let object = objects[&name].clone();
-            part.add([row.put(&VolumeRemoval { object, recovery: recovery.clone(), is_outdated })]);
+            let removal = VolumeRemoval { object, recovery: recovery.clone(), is_outdated, copy };
+            part.add([row.put(&removal)]);
         }
 
         let mut whole = TxnPart { compares: part.compares, ..TxnPart::default() };
@@ -172,7 +178,8 @@ impl Planner<'_> {
         names: &BTreeSet<String>,
         places: &mut Places,
         part: &mut TxnPart,
-    ) -> Result<(), Error> {
+    ) -> Result<Copies, Error> {
+        let mut released = Copies::new();
         let found = self.scan(COPIES.query())?;
         // The leader may be about to begin another standby.
         part.compares.push(COPIES.unchanged_since(found.revision));
@@ -188,13 +195,19 @@ impl Planner<'_> {
                 continue;
             }
 
+            for name in removed.iter().filter(|it| !copy.deleted.contains(*it)) {
+                // A promoted copy is the data.
+                if places.get(&(node, name.clone())) == Some(&true) {
+                    released.insert((node, name.clone()), (first.clone(), copy.clone()));
+                }
+            }
             copy.deleted.extend(removed);
             let is_empty = copy.set.sources().all(|it| copy.deleted.contains(it));
             let row = COPIES.key((first, node));
             part.compares.push(row.unchanged(seen));
             part.add([if is_empty { row.delete() } else { row.put(&copy) }]);
         }
-        Ok(())
+        Ok(released)
     }
 
     /// Marks these volumes as forgotten in the lists of their nodes, so that no new replica takes them for

@@ -232,6 +232,7 @@ fn removing_a_volume_ends_its_records_and_leaves_a_row_for_each_member_that_has_
     let removals = planner.table(&VOLUME_REMOVALS).unwrap();
     let nodes: Vec<_> = removals.iter().map(|((node, _), it)| (*node, it.is_outdated)).collect();
     assert_eq!(nodes, [(1, false), (2, true)]);
+    assert!(removals.iter().all(|(_, it)| it.copy.is_some() == it.is_outdated));
 
     let lists = planner.table(&VOLUMES).unwrap();
     assert!([1_u64, 2].iter().all(|node| lists[node].volumes["shop-data"].is_forgotten));

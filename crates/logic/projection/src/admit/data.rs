@@ -1,6 +1,6 @@
 //! What a worker may report about the data and the copies that it has.
 
-use smr_keyspace::RowKey;
+use smr_keyspace::{COPIES, RowKey, VOLUME_REMOVALS};
 use smr_model::{CheckState, CopyState, FailoverCheck, FileRecord, VolumeCopy, VolumeData};
 use smr_state::Txn;
 
@@ -33,6 +33,14 @@ impl Worker<'_> {
         txn: &mut Txn,
     ) -> Result<(), Error> {
         let stored = self.guarded(key, txn)?;
+        if let Some(value) = value {
+            let copy: VolumeCopy = parse(key, value)?;
+            if self.is_left_copy(key, stored.as_ref(), &copy, txn)? {
+                txn.then.push(key.put(&copy));
+                return Ok(());
+            }
+        }
+
         let is_due =
             |copy: &VolumeCopy| matches!(copy.state, CopyState::Promoted | CopyState::Discarded);
         let op = match (stored, value) {
@@ -63,6 +71,30 @@ impl Worker<'_> {
         };
         txn.then.push(op);
         Ok(())
+    }
+
+    /// Returns whether `copy` is exactly what the removal of a volume leaves if that may not be deleted.
+    fn is_left_copy(
+        self,
+        key: &RowKey<VolumeCopy>,
+        stored: Option<&VolumeCopy>,
+        copy: &VolumeCopy,
+        txn: &mut Txn,
+    ) -> Result<bool, Error> {
+        let has =
+            |it: &VolumeCopy, name: &str| it.set.has_source(name) && !it.deleted.contains(name);
+        let added = copy
+            .set
+            .sources()
+            .find(|name| has(copy, name) && !stored.is_some_and(|it| has(it, name)));
+        let Some(name) = added else { return Ok(false) };
+        let Some(removal) = self.guarded(&VOLUME_REMOVALS.key((self.id, name)), txn)? else {
+            return Ok(false);
+        };
+
+        let row = removal.copy.as_ref().map(|(first, _)| COPIES.key((first, self.id)));
+        Ok(row.is_some_and(|it| it.as_str() == key.as_str())
+            && removal.left_copy(name, stored.cloned()).as_ref() == Some(copy))
     }
 
     /// A worker may report what it has found and backed up, or give the data up. Only the leader gives ids.
