@@ -11,13 +11,16 @@ use std::{
 use smr_engine::{ContainerEngine as _, DockerEngine, Owner};
 use tokio::{
     process::{Child, Command},
+    signal::unix::{SignalKind, signal},
+    sync::oneshot,
     time::sleep,
 };
 
 /// The first argument of the program that makes it a guard.
 pub const PAUSE_GUARD_ARGUMENT: &str = "--guard-pause";
 
-/// How long after the end of a pause the guard leaves the containers to smr.
+/// How long after the end of a pause the guard leaves the containers to smr, and how long it goes on
+/// after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);
 /// The most attempts while the engine fails, one each second.
 const ATTEMPTS: usize = 60;
@@ -56,30 +59,50 @@ pub fn guard_pause(arguments: &[String]) -> ExitCode {
     let [endpoint, cluster, node, seconds, ids @ ..] = arguments else { return ExitCode::FAILURE };
     let Ok(seconds) = seconds.parse::<u64>() else { return ExitCode::FAILURE };
 
-    let (has_closed, closed) = std::sync::mpsc::channel();
+    let (has_closed, closed) = oneshot::channel();
     std::thread::spawn(move || {
         let _ = io::copy(&mut io::stdin(), &mut io::sink());
         let _ = has_closed.send(());
     });
-    let _ = closed.recv_timeout(Duration::from_secs(seconds));
 
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return ExitCode::FAILURE;
     };
     runtime.block_on(async {
+        // systemd sends this to all that remain of a service, and waits for them before a restart.
+        let Ok(mut terminate) = signal(SignalKind::terminate()) else { return ExitCode::FAILURE };
+        let is_terminated = tokio::select! {
+            _ = closed => false,
+            () = sleep(Duration::from_secs(seconds)) => false,
+            _ = terminate.recv() => true,
+        };
+
+        let give_way = async {
+            if !is_terminated {
+                terminate.recv().await;
+            }
+            sleep(GRACE).await;
+        };
         let owner = Owner { cluster: cluster.clone(), node: node.clone() };
         let engine = DockerEngine::new(endpoint, owner);
-        for attempt in 0..ATTEMPTS {
-            let mut has_failed = false;
-            for id in ids {
-                has_failed |= engine.set_paused(id, false).await.is_err();
-            }
-            // smr's last request to pause may reach the engine after the first attempt.
-            if attempt > 0 && !has_failed {
-                return ExitCode::SUCCESS;
-            }
-            sleep(Duration::from_secs(1)).await;
+        tokio::select! {
+            code = resume(&engine, ids) => code,
+            () = give_way => ExitCode::FAILURE,
         }
-        ExitCode::FAILURE
     })
+}
+
+async fn resume(engine: &DockerEngine, ids: &[String]) -> ExitCode {
+    for attempt in 0..ATTEMPTS {
+        let mut has_failed = false;
+        for id in ids {
+            has_failed |= engine.set_paused(id, false).await.is_err();
+        }
+        // smr's last request to pause may reach the engine after the first attempt.
+        if attempt > 0 && !has_failed {
+            return ExitCode::SUCCESS;
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    ExitCode::FAILURE
 }
