@@ -28,6 +28,14 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
             Ok(count) => tracing::info!(count, "removed unused records"),
             Err(error) => return Err(error.into()),
         }
+
+        let data = term.control().data();
+        if !known.removed.is_empty()
+            && let Err(error) =
+                data.store_decision("files", |plan| plan.collect_file_records()).await
+        {
+            tracing::debug!(%error, "cannot remove the file records of removed nodes yet");
+        }
     }
 }
 

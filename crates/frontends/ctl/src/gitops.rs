@@ -21,7 +21,10 @@ use smr_wire::{
 use tokio::time::Instant;
 
 use super::{DONE, Outcome, apply::change_line, object_key, waiting, with_progress_note};
-use crate::wait_state::ReadinessWait;
+use crate::{
+    volume::files::{Generations, wait_until_synced},
+    wait_state::ReadinessWait,
+};
 
 /// Poll interval while waiting for a repository.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -267,6 +270,14 @@ async fn wait_for_sync(
             (synced.collect::<Vec<_>>(), timeout.saturating_sub(started.elapsed()));
         let ready = waiting::ready(settings, client, wanted, &synced, rest).await;
         ready.map_err(|err| waiting::with_total_timeout(err, timeout))?;
+
+        let owned = owned_objects(client, std::slice::from_ref(key), None).await?;
+        let mut stored: Generations = owned.into_iter().map(|it| (it.key, it.generation)).collect();
+        stored.retain(|key, _| key.kind != Kind::Containers || after.contains_key(key));
+        let files =
+            wait_until_synced(client, &stored, timeout.saturating_sub(started.elapsed())).await;
+        files.map_err(|err| waiting::with_total_timeout(err, timeout))?;
+
         crate::apply::print_replica_warnings(settings, client, after.keys().collect()).await?;
         let mut routes = client.routes().await?.items;
         routes.retain(|it| after.contains_key(&it.object));

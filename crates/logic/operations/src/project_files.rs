@@ -1,13 +1,15 @@
 //! The records of a project's files follow their data, and tell its node when that has gone back in time.
 
 use jiff::Timestamp;
-use smr_keyspace::{REPLICA_FILES, RowKey, SEEDED_FILES};
+use smr_keyspace::{MEMBERS, REPLICA_FILES, RowKey, SEEDED_FILES};
 use smr_model::{CopyState, FileRecord, FileSide};
 
 use crate::plan::{Plan, Result, refused};
 
 /// The most differences that a refusal lists.
 const MAX_LISTED: usize = 10;
+/// The most records that one transaction collects.
+const MAX_COLLECTED: usize = 500;
 
 impl Plan<'_> {
     /// Stores what a node has found, or deletes the record with `None`. It has carried out the requests
@@ -70,6 +72,25 @@ impl Plan<'_> {
         let row = SEEDED_FILES.key((node, source));
         if self.row_exists(&row)? {
             self.delete(&row);
+        }
+        Ok(())
+    }
+
+    /// Deletes the records of removed nodes whose data no replica claims. A restore or a failover still
+    /// needs the others, and takes them along.
+    pub fn collect_file_records(&mut self) -> Result {
+        let rows = self.records.range(SEEDED_FILES.query().keys_only())?;
+        let mut unused = Vec::new();
+        for (node, source) in SEEDED_FILES.keys(&rows) {
+            let is_removed =
+                node != self.records.node_id() && !self.row_exists(&MEMBERS.key(node))?;
+            if is_removed && self.holders(node, &source)?.is_empty() {
+                unused.push(SEEDED_FILES.key((node, &source)));
+            }
+        }
+
+        for row in unused.iter().take(MAX_COLLECTED) {
+            self.delete(row);
         }
         Ok(())
     }

@@ -74,7 +74,8 @@ async fn until_served(
         gitops::wait_until_deployed(settings, client, key, monitor, remaining()).await?;
     }
 
-    let synced = crate::volume::files::wait_until_synced(client, response, remaining()).await?;
+    let stored = crate::volume::files::generations_of(response);
+    let synced = crate::volume::files::wait_until_synced(client, &stored, remaining()).await?;
 
     let addresses = published_addresses(client, &applied, body.is_project).await?;
     print_replica_warnings(settings, client, written().chain(&synced).collect()).await?;

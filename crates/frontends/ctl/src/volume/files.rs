@@ -1,6 +1,9 @@
 //! Whether a project's files have reached its services, and `volume resolve`.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use smr_cli_runtime::{
     args::{FileVersion, Output, VolumeResolveArgs},
@@ -57,13 +60,22 @@ pub(super) async fn resolve(settings: &Settings, args: VolumeResolveArgs) -> Out
     Err(ApiError::new(Code::Conflict, message).hint(hint).into())
 }
 
-/// Returns the replicas of an apply's services that have files to sync.
+/// The objects that an apply or a sync has stored, with their generations.
+pub(crate) type Generations = BTreeMap<ObjectKey, u64>;
+
+/// Returns those of an apply.
+pub(crate) fn generations_of(response: &ApplyResponse) -> Generations {
+    let followers = response.followers.iter().filter(|it| it.key.kind == Kind::Containers);
+    followers.chain(&response.results).map(|it| (it.key.clone(), it.generation)).collect()
+}
+
+/// Returns the replicas of these services that have files to sync.
 async fn replicas_with_files(
     client: &Client,
-    response: &ApplyResponse,
+    stored: &Generations,
 ) -> Result<Vec<ReplicaStatus>, Error> {
-    let keys = response.results.iter().chain(&response.followers).map(|result| &result.key);
-    let services: BTreeSet<&ObjectKey> = keys.filter(|key| key.kind == Kind::Containers).collect();
+    let services: BTreeSet<&ObjectKey> =
+        stored.keys().filter(|key| key.kind == Kind::Containers).collect();
     let groups: BTreeSet<&String> = services.iter().map(|key| &key.group).collect();
 
     let mut replicas: Vec<ReplicaStatus> = Vec::new();
@@ -85,33 +97,33 @@ pub(crate) async fn conflict_lines(
     client: &Client,
     response: &ApplyResponse,
 ) -> Result<String, Error> {
-    let conflicts = conflicts_of(&replicas_with_files(client, response).await?);
+    let conflicts = conflicts_of(&replicas_with_files(client, &generations_of(response)).await?);
     Ok(conflicts.iter().map(|message| format!("! {message}\n")).collect::<Vec<_>>().concat())
 }
 
 /// Returns whether a node has yet to sync what an apply has stored. Readiness has covered the service itself.
-fn is_behind(files: &FileSync, response: &ApplyResponse) -> bool {
-    let mut inputs = response.results.iter().filter(|result| result.key.kind != Kind::Containers);
+fn is_behind(files: &FileSync, stored: &Generations) -> bool {
+    let mut inputs = stored.iter().filter(|(key, _)| key.kind != Kind::Containers);
     files.is_pending
         || inputs
-            .any(|it| files.inputs.get(&it.key.short()).is_some_and(|seen| *seen < it.generation))
+            .any(|(key, wanted)| files.inputs.get(&key.short()).is_some_and(|seen| seen < wanted))
 }
 
-/// Waits until the running replicas have the files of an apply, and returns their services.
+/// Waits until the running replicas have the files of an apply or a sync, and returns their services.
 ///
 /// # Errors
 /// Fails if a file is in conflict or was not copied. Nothing is rolled back.
 pub(crate) async fn wait_until_synced(
     client: &Client,
-    response: &ApplyResponse,
+    stored: &Generations,
     limit: Duration,
 ) -> Result<BTreeSet<ObjectKey>, Error> {
     let started = Instant::now();
     let replicas = loop {
-        let mut replicas = replicas_with_files(client, response).await?;
+        let mut replicas = replicas_with_files(client, stored).await?;
         replicas.retain(|it| it.state == ReplicaState::Running && !it.node_down);
 
-        let behind = replicas.iter().filter(|it| it.files.iter().any(|it| is_behind(it, response)));
+        let behind = replicas.iter().filter(|it| it.files.iter().any(|it| is_behind(it, stored)));
         let missing: Vec<String> =
             behind.map(|it| format!("{} lacks changed files", it.key)).collect();
         if missing.is_empty() {

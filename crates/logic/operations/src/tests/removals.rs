@@ -100,3 +100,17 @@ fn nothing_starts_on_a_copy_that_its_node_may_not_delete() {
     assert_eq!(is_refused, [true, true, false]);
     assert_eq!(keyspace.plan(|plan| plan.copies().unwrap())[0].copy.state, CopyState::Diverged);
 }
+
+#[test]
+fn a_removed_node_keeps_only_the_file_records_that_a_restore_needs() {
+    let mut keyspace = Keyspace::new(1, "");
+    for place in [(1, "data-1"), (1, "unclaimed"), (2, "of-a-member")] {
+        keyspace.put(&SEEDED_FILES.key(place), &json!({}));
+    }
+    keyspace.is_second_node = true;
+    keyspace.commit(Txn::new().then(MEMBERS.key(1).delete()));
+    keyspace.plan(|plan| plan.collect_file_records().unwrap());
+
+    let left = SEEDED_FILES.keys(&keyspace.range(SEEDED_FILES.query()).unwrap());
+    assert_eq!(left, [(1, "data-1".to_owned()), (2, "of-a-member".to_owned())]);
+}
