@@ -134,6 +134,10 @@ impl Executor {
         key: &ReplicaKey,
         spec: &EngineSpec,
     ) -> Option<SyncReport> {
+        // A container that exists has the files that it mounts, so only those of its volumes matter.
+        let seeds = EngineSpec { seeds: spec.seeds.clone(), ..EngineSpec::default() };
+        self.images.fetch_large_files(key, &seeds).await.ok()?;
+
         let replica = self.files_of(key);
         self.volume_seeds.sync(replica, spec).await.inspect_err(|error| replica.log(&**error)).ok()
     }
@@ -236,6 +240,7 @@ impl Executor {
         let engine = self.engine.as_ref();
         let failed = |error| action_error(&error);
         self.wait_for_resolver(key, &spec).await?;
+        self.images.fetch_large_files(key, &spec).await?;
         let _turn = acquire_permit(&self.operations).await?;
 
         let owner = engine.owner();
@@ -368,6 +373,7 @@ impl Executor {
 
         match action {
             Action::Pull { image, auth, from_registry, if_missing, .. } => {
+                self.images.prefetch_large_files(key, on_progress).await;
                 if if_missing && self.images.is_present(key, &image).await? {
                     return Ok(Outcome::Done);
                 }
@@ -472,7 +478,7 @@ fn lost_files(error: &(dyn std::error::Error + 'static)) -> ActionError {
         kind: ActionErrorKind::Refused,
         code: ReasonCode::FilesNotRestored,
         message: format!(
-            "cannot pass on what the container has written to its mounted files: {}",
+            "cannot save or write the container's mounted files: {}",
             crate::convert::error_chain(error)
         ),
     }

@@ -4,6 +4,7 @@ mod architecture;
 mod choice;
 mod cleanup;
 mod keeping;
+mod large_files;
 mod offers;
 mod release;
 

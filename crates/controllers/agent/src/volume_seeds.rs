@@ -95,20 +95,28 @@ impl VolumeSeeds {
                 continue;
             }
             let has_record = replica.control.has_row(&replica.row_of(source_of(mount)))?;
+            let has_large_files = seed.files.iter().any(|file| file.large.is_some());
 
             if replica.is_new(mount, has_record).await {
                 let record = first.records.entry(mount.source.clone()).or_default();
                 // The files of a part are settled by the replica that has the whole.
                 if mount.subdirectory.is_empty() {
                     *record = SeededFiles::filled(&release_of(seed), Timestamp::now());
+                    if has_large_files {
+                        replica.record_filling(&mount.source, seed).await?;
+                    }
                 }
                 continue;
             }
-            // A failure does not block the start. It is reported once the container runs.
+            // A failure is reported once the container runs. It blocks the start only if it may have left
+            // half of a large file.
             if seed.is_synced
                 && let Err(error) =
                     self.sync_mount(replica, spec, (seed, mount), &mut SyncReport::default()).await
             {
+                if has_large_files {
+                    return Err(error);
+                }
                 replica.log(&*error);
             }
             recorded.extend(has_record.then(|| seed.target.clone()));
@@ -266,6 +274,16 @@ impl Replica<'_> {
 
     pub(crate) fn log(&self, error: &(dyn std::error::Error + 'static)) {
         tracing::warn!(replica = %self.key, error = %error_chain(error), "failed to update the project's files");
+    }
+
+    /// Large files take long to copy. What an interruption leaves must not pass for the service's data.
+    async fn record_filling(&self, source: &str, seed: &FileDirectory) -> Result<(), Error> {
+        let mut files = SeededFiles::default();
+        for path in files.ship(&release_of(seed)) {
+            files.begin_write(&path);
+        }
+        let mut record = Record::<SeededFiles>::read(self.control, self.row_of(source))?;
+        record.store(self.control, self.key, &files, None).await
     }
 
     /// Returns whether the engine will fill a mount.

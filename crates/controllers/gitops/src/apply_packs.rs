@@ -62,6 +62,7 @@ impl Gitops {
             };
             let read =
                 self.read_definitions(inputs, work).await.map_err(Failure::into_api_error)?;
+            self.push_large_files(&read.large_images).await.map_err(Failure::into_api_error)?;
             wanted.extend(read.wanted);
             directories.extend(read.directories);
             variables.extend(read.variables.used);

@@ -8,7 +8,7 @@ use std::{
 use smr_control::{Control, Error as ControlError, ProjectData};
 use smr_git::{Repository, Tree};
 use smr_model::{Definition, DirectoryMount, FileName, ObjectKey, ReasonCode};
-use smr_pack::{ComposeOptions, Error as PackError, MemoryDir, SourceText};
+use smr_pack::{ComposeOptions, Error as PackError, LargeImage, MemoryDir, SourceText};
 use smr_wire::{ErrorDetail, Warning};
 use tokio_util::sync::CancellationToken;
 
@@ -60,6 +60,8 @@ pub(crate) struct LoadedDefinitions {
     pub(crate) data: ProjectData,
     /// The variables with which a Compose project was read.
     pub(crate) variables: Variables,
+    /// The images with its large files.
+    pub(crate) large_images: Vec<LargeImage>,
 }
 
 impl LoadedDefinitions {
@@ -95,10 +97,17 @@ pub(crate) fn files(
     commit: &str,
     directory: &str,
 ) -> Result<Tree, smr_git::Error> {
-    let tree = repository.read(commit, directory, &is_wanted)?;
-    let is_project =
-        tree.files.iter().any(|file| smr_pack::COMPOSE_FILES.contains(&file.path.as_str()));
-    if is_project { repository.read(commit, directory, &|_| true) } else { Ok(tree) }
+    let is_compose_file = |path: &str| smr_pack::COMPOSE_FILES.contains(&path);
+    if repository.read(commit, directory, &is_compose_file)?.files.is_empty() {
+        return repository.read(commit, directory, &is_wanted);
+    }
+    repository.read_deferring(commit, directory, &|_| true, is_deferred)
+}
+
+/// Returns whether a file next to a Compose file stays in the clone until the project asks for it.
+fn is_deferred(path: &str, size: usize) -> bool {
+    let limit: usize = if is_wanted(path) { 1 << 20 } else { 16 << 10 };
+    size > limit
 }
 
 /// Inputs for rendering definitions, other than their files.
@@ -152,10 +161,16 @@ fn read_tree(
     variables: &mut Variables,
 ) -> Result<LoadedDefinitions, Failure> {
     let mut dir = MemoryDir::new(&tree.directory);
+    let conflict = |error: smr_pack::PathConflict| {
+        Failure::definitions(ReasonCode::Files, error.to_string(), Vec::new())
+    };
     for file in &tree.files {
-        dir.add(&file.path, &file.bytes, file.executable).map_err(|error| {
-            Failure::definitions(ReasonCode::Files, error.to_string(), Vec::new())
-        })?;
+        dir.add(&file.path, &file.bytes, file.executable).map_err(conflict)?;
+    }
+    for file in &tree.deferred {
+        let blob = file.clone();
+        dir.add_unloaded(&file.path, Arc::new(move || blob.open()), file.size, file.executable)
+            .map_err(conflict)?;
     }
 
     let decryptor = Decryptor::new(&inputs.age_key);
@@ -194,6 +209,7 @@ fn read_tree(
         submodules: found.sources.iter().flat_map(|it| submodule_mounts(tree, it)).collect(),
         data: ProjectData::default(),
         variables: Variables::default(),
+        large_images: found.sources.iter().flat_map(|it| it.large_images.clone()).collect(),
     };
 
     let (mut errors, mut size) = (Vec::new(), 0);

@@ -18,6 +18,7 @@ use crate::{
     definitions::{Inputs, LoadedDefinitions},
     failure::Failure,
     guarded_work,
+    large_files::OwnImages,
 };
 
 /// The GitOps settings of a node.
@@ -39,6 +40,7 @@ pub struct Gitops {
     pub(crate) options: Arc<Options>,
     /// The cache of previous comparisons.
     pub(crate) comparisons: ComparisonCache,
+    pub(crate) images: OwnImages,
     /// One lock per working directory.
     dir_locks: Arc<Mutex<BTreeMap<PathBuf, Arc<Turn<()>>>>>,
     /// Cancels work started through this handle.
@@ -60,6 +62,7 @@ impl Gitops {
         Self {
             options: Arc::new(options),
             comparisons: ComparisonCache::default(),
+            images: OwnImages::default(),
             dir_locks: Arc::default(),
             cancel: CancellationToken::new(),
         }

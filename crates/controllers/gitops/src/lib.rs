@@ -33,6 +33,7 @@ mod gitops;
 mod guarded_work;
 mod held;
 mod inventory;
+mod large_files;
 mod manifests;
 mod pack_source;
 mod parse_cache;

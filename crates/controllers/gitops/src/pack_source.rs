@@ -163,7 +163,7 @@ pub(crate) fn tree(bundle: &Bundle, directory: &str) -> Result<Tree, Failure> {
         Some(File { path: below(&path)?, bytes, executable: false })
     };
     let files = files.into_iter().filter_map(to_file).collect();
-    Ok(Tree { directory: directory.to_owned(), files, unread: Vec::new() })
+    Ok(Tree { directory: directory.to_owned(), files, deferred: Vec::new(), unread: Vec::new() })
 }
 
 /// Caches a pack under `ids[0]` and removes cached packs that are not in `ids`.

@@ -59,6 +59,8 @@ struct Round<'g> {
     held: Held,
     /// The variables of the commit that was read last.
     variables: Variables,
+    /// The images with the large files of that commit.
+    large_images: Vec<smr_pack::LargeImage>,
 }
 
 impl Gitops {
@@ -101,6 +103,7 @@ impl Gitops {
             compared: None,
             held: Held::default(),
             variables: Variables::default(),
+            large_images: Vec::new(),
         };
         let outcome = round.reconcile().await;
         let outcome = outcome.map_err(|failure| round.variables.redact_failure(failure));
@@ -318,6 +321,7 @@ impl Round<'_> {
         }
         let mut read = read?;
         self.variables = std::mem::take(&mut read.variables);
+        self.large_images = std::mem::take(&mut read.large_images);
 
         let fitted = read.fit_to_data(self.control(), &self.me).await;
         let mut read = fitted.map_err(|failure| self.variables.redact_failure(failure))?;
@@ -419,6 +423,7 @@ impl Round<'_> {
         if !is_in_sync(&self.status.objects) {
             self.report_syncing(commit).await?;
         }
+        self.gitops.push_large_files(&self.large_images).await?;
 
         // Apply the definitions that differ or that the repository does not own yet.
         let in_sync = self.gitops.comparisons.in_sync_definitions(&key);

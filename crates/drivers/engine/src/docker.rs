@@ -20,6 +20,7 @@ mod files;
 mod health_check;
 mod image_volumes;
 mod images;
+mod large_files;
 mod log_limit;
 mod mounts;
 mod neighbours;

@@ -290,7 +290,14 @@ pub(crate) fn must_be_listed(volume: &str) -> bool {
 pub enum VolumeFile {
     /// A file of at most 1 MiB, with these bytes.
     Text(Vec<u8>),
-    /// A larger file, a directory, a link or something else.
+    /// A larger file, up to the size that a project may send.
+    Large {
+        /// The digest of its content, `sha256:...`.
+        digest: String,
+        /// Its size in bytes.
+        size: u64,
+    },
+    /// A directory, a link or something else.
     Other,
 }
 
@@ -299,6 +306,7 @@ impl fmt::Debug for VolumeFile {
         // Files may contain secrets.
         match self {
             Self::Text(bytes) => write!(f, "Text({} bytes)", bytes.len()),
+            Self::Large { size, .. } => write!(f, "Large({size} bytes)"),
             Self::Other => f.write_str("Other"),
         }
     }

@@ -14,6 +14,7 @@
 //! in the URL.
 
 mod address;
+mod blob;
 mod error;
 mod objects;
 mod push;
@@ -25,6 +26,7 @@ mod transport;
 mod tree;
 
 pub use address::{AddressError, RepoUrl};
+pub use blob::Blob;
 pub use error::Error;
 pub use push::{Author, Change};
 pub use repository::{Commit, Fetched, Repository};

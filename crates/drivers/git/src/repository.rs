@@ -31,7 +31,7 @@ const MAX_SUBJECT_CHARS: usize = 300;
 /// A bare clone that holds only as much history as was requested.
 pub struct Repository {
     pub(crate) inner: git2::Repository,
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     cancel: CancellationToken,
 }
 

@@ -4,10 +4,12 @@
 //! times, and a small blob can inflate to gigabytes. Limits are therefore checked before anything
 //! is inflated.
 
+use std::path::Path;
+
 use git2::{ObjectType, Oid};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Error, Repository, objects::Objects, repository::oid};
+use crate::{Blob, Error, Repository, objects::Objects, repository::oid};
 
 /// Maximum number of entries visited.
 const MAX_ENTRIES: usize = 20_000;
@@ -40,6 +42,8 @@ pub struct Tree {
     pub directory: String,
     /// Its files, in byte order of their paths.
     pub files: Vec<File>,
+    /// The files that are read only on demand.
+    pub deferred: Vec<Blob>,
     /// The paths of its submodules and of symlinks to directories, whose files are not read.
     pub unread: Vec<String>,
 }
@@ -57,6 +61,20 @@ impl Repository {
         directory: &str,
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Tree, Error> {
+        self.read_deferring(commit, directory, wanted, |_, _| false)
+    }
+
+    /// Works like [`read`](Self::read), but only lists the files whose path and size `is_deferred` accepts.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub fn read_deferring(
+        &self,
+        commit: &str,
+        directory: &str,
+        wanted: &dyn Fn(&str) -> bool,
+        is_deferred: fn(&str, usize) -> bool,
+    ) -> Result<Tree, Error> {
         let objects = self.objects()?;
         let root = objects.commit(oid(commit)?)?.tree_id();
         let missing = || Error::NoDirectory {
@@ -72,6 +90,9 @@ impl Repository {
             entries: 0,
             bytes: 0,
             files: Vec::new(),
+            clone_dir: &self.dir,
+            is_deferred,
+            deferred: Vec::new(),
             unread: Vec::new(),
         };
         let top = match reader.find(&path)? {
@@ -82,7 +103,7 @@ impl Repository {
         reader.walk(top, "", depth, wanted)?;
         let mut files = reader.files;
         files.sort_by(|one, other| one.path.cmp(&other.path));
-        Ok(Tree { directory: path, files, unread: reader.unread })
+        Ok(Tree { directory: path, files, deferred: reader.deferred, unread: reader.unread })
     }
 }
 
@@ -95,6 +116,9 @@ struct Reader<'r> {
     entries: usize,
     bytes: usize,
     files: Vec<File>,
+    clone_dir: &'r Path,
+    is_deferred: fn(&str, usize) -> bool,
+    deferred: Vec<Blob>,
     unread: Vec<String>,
 }
 
@@ -188,12 +212,19 @@ impl Reader<'_> {
     }
 
     fn add_file(&mut self, path: String, id: Oid, mode: i32) -> Result<(), Error> {
-        self.bytes = self.bytes.saturating_add(self.objects.size(id)?);
+        let (size, executable) = (self.objects.size(id)?, mode == MODE_EXECUTABLE);
+        if (self.is_deferred)(&path, size) {
+            let clone_dir = self.clone_dir.to_owned();
+            self.deferred.push(Blob { path, size: size as u64, executable, clone_dir, id });
+            return Ok(());
+        }
+
+        self.bytes = self.bytes.saturating_add(size);
         if self.bytes > MAX_TOTAL_BYTES {
             return Err(self.too_many(format!("{} MiB of files", MAX_TOTAL_BYTES >> 20)));
         }
         let bytes = self.objects.file(id)?;
-        self.files.push(File { path, bytes, executable: mode == MODE_EXECUTABLE });
+        self.files.push(File { path, bytes, executable });
         Ok(())
     }
 

@@ -88,10 +88,15 @@ pub(crate) fn read_project_in(
     let local = compose.local && smr_host::Host::get().shares(access.dir());
     let compose = &ComposeOptions { local, ..compose.clone() };
     let found = project(&files, set, compose, &file::file_name(access.dir()), &access);
-    match access.failure.take() {
-        Some(error) => Err(error),
-        None => found,
+    if let Some(error) = access.failure.take() {
+        return Err(error);
     }
+
+    let mut found = found?;
+    if let Some(first) = found.sources.first_mut() {
+        first.large_images = access.large_images.take();
+    }
+    Ok(found)
 }
 
 /// Reads a project from a standalone text that has no directory.

@@ -7,9 +7,10 @@ use std::{
 };
 
 use smr_compose::{Entry, Files};
+use smr_model::LargeFile;
 
 use crate::{
-    Decrypt, Error, SourceText,
+    Decrypt, Error, LargeImage, SourceText,
     file::file_name,
     file_system::{FileSystem, Metadata},
 };
@@ -28,6 +29,8 @@ pub(crate) struct ComposeFiles<'a> {
     decrypt: &'a Decrypt<'a>,
     /// The first decryption error.
     pub(crate) failure: RefCell<Option<Error>>,
+    /// The images of the large files so far.
+    pub(crate) large_images: RefCell<Vec<LargeImage>>,
 }
 
 impl<'a> ComposeFiles<'a> {
@@ -40,7 +43,13 @@ impl<'a> ComposeFiles<'a> {
         let failed = |source| Error::Read { path: dir.to_owned(), source };
         let absolute = smr_compose::resolve(&fs.absolute(dir).map_err(failed)?, ".");
         let failure = RefCell::new(None);
-        Ok(Self { dir_paths: (absolute, dir.to_owned()), fs, decrypt, failure })
+        Ok(Self {
+            dir_paths: (absolute, dir.to_owned()),
+            fs,
+            decrypt,
+            failure,
+            large_images: RefCell::default(),
+        })
     }
 
     /// Returns the absolute path of the directory.
@@ -104,6 +113,23 @@ impl Files for ComposeFiles<'_> {
             }
             Ok(Metadata::NullDevice | Metadata::Other) => Entry::Other,
         }
+    }
+
+    fn carry(&self, paths: &[PathBuf]) -> Result<Vec<LargeFile>, String> {
+        let (mut image, mut files) = (LargeImage::default(), Vec::new());
+        for path in paths {
+            let name = self.name(path);
+            let Entry::File { size, .. } = self.entry(path) else {
+                return Err(format!("`{name}` is not a file"));
+            };
+            let added = self.fs.content(path).and_then(|it| image.add(name.clone(), size, it));
+            files.push((added.map_err(|error| format!("`{name}` cannot be sent: {error}"))?, size));
+        }
+
+        let carrier = image.digest();
+        self.large_images.borrow_mut().push(image);
+        let describe = |(digest, size)| LargeFile { digest, size, image: carrier.clone() };
+        Ok(files.into_iter().map(describe).collect())
     }
 
     fn private_directory(&self, path: &Path) -> Option<smr_compose::PrivatePermissions> {

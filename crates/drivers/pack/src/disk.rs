@@ -5,13 +5,14 @@ use std::{
     io::{self, Read},
     os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use smr_compose::PrivatePermissions;
 use smr_model::decode_text;
 
 use crate::{
-    Error, SourceText,
+    Content, Error, SourceText,
     confined_dir::ConfinedDir,
     file_system::{FileSystem, Metadata},
 };
@@ -77,6 +78,17 @@ impl FileSystem for Disk {
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         fs::read(path)
+    }
+
+    fn content(&self, path: &Path) -> io::Result<Content> {
+        // Untrusted files were unpacked temporarily, and are gone before the apply.
+        if self.is_confined() {
+            return Err(io::Error::other(
+                "it is too large for an archive; unpack that, and apply its directory",
+            ));
+        }
+        let path = path.to_owned();
+        Ok(Arc::new(move || Ok(Box::new(File::open(&path)?) as Box<dyn Read + Send>)))
     }
 
     fn read_text(&self, path: &Path) -> Result<String, Error> {

@@ -7,7 +7,7 @@ use std::{
 
 use smr_compose::PrivatePermissions;
 
-use crate::{Error, SourceText};
+use crate::{Content, Error, SourceText};
 
 /// The type of a directory entry, with symlinks followed.
 pub(crate) enum Metadata {
@@ -45,6 +45,9 @@ pub(crate) trait FileSystem {
 
     /// Reads a file whose size the caller has checked.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+
+    /// Returns access to a file of any size, which outlives this file system.
+    fn content(&self, path: &Path) -> io::Result<Content>;
 
     /// Reads a text file in the encoding that it declares.
     fn read_text(&self, path: &Path) -> Result<String, Error>;

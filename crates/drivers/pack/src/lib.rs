@@ -8,7 +8,7 @@
 //! (`smr-template`) and Compose semantics (`smr-compose`).
 //!
 //! Invariants: the same files give the same texts for every caller; nothing larger than 1 GiB is
-//! read; untrusted files ([`ComposeOptions::is_untrusted`]) cannot read anything outside the directory that the
+//! read into memory; untrusted files ([`ComposeOptions::is_untrusted`]) cannot read anything outside the directory that the
 //! caller named.
 
 mod compose;
@@ -20,6 +20,7 @@ mod disk;
 mod error;
 mod file;
 mod file_system;
+mod large_image;
 mod loaded;
 mod memory;
 mod project_files;
@@ -31,6 +32,7 @@ pub use compose_options::{ComposeOptions, read_variables};
 pub use directory::{is_in_pack, is_pack, read_dir, read_encrypted_dir, read_memory_dir};
 pub use disk::{read_source as read_file, read_stdin, read_text};
 pub use error::Error;
+pub use large_image::{Content, LargeImage};
 pub use loaded::{Decrypt, LoadedSources};
 pub use memory::{MemoryDir, PathConflict};
 pub use project_files::{continues_project, is_compose, is_compose_file};

@@ -2,15 +2,19 @@
 
 use std::{
     collections::BTreeMap,
-    io::{self, ErrorKind},
+    io::{self, Cursor, ErrorKind, Read},
     path::{Component, Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 
 use smr_compose::resolve;
 use smr_model::decode_text;
 
 use crate::{
-    Error,
+    Content, Error,
     file_system::{FileSystem, Metadata},
 };
 
@@ -18,15 +22,20 @@ use crate::{
 /// so that `../x` and `/etc/x` stay outside.
 const ROOT: &str = "/repository/directory";
 
+/// How much may be read into memory of the files that are not there from the start.
+const MAX_LOADED_BYTES: u64 = 256 << 20;
+
 /// A directory in memory. Its files are untrusted: they cannot refer to anything outside it.
 pub struct MemoryDir<'a> {
     /// The directory's path in messages. If it is empty, files are named by their relative paths.
     pub(crate) name: &'a Path,
     root: Entry<'a>,
+    loaded_bytes: AtomicU64,
 }
 
 enum Entry<'a> {
     File { bytes: &'a [u8], executable: bool },
+    Unloaded { content: Content, size: u64, executable: bool },
     Directory(BTreeMap<&'a str, Entry<'a>>),
 }
 
@@ -38,7 +47,11 @@ pub struct PathConflict(PathBuf);
 impl<'a> MemoryDir<'a> {
     /// Creates an empty directory that appears as `name` in messages.
     pub fn new(name: &'a str) -> Self {
-        Self { name: Path::new(name), root: Entry::Directory(BTreeMap::new()) }
+        Self {
+            name: Path::new(name),
+            root: Entry::Directory(BTreeMap::new()),
+            loaded_bytes: AtomicU64::new(0),
+        }
     }
 
     /// Adds or replaces the file at `path`, which is relative and separated by slashes.
@@ -51,6 +64,24 @@ impl<'a> MemoryDir<'a> {
         bytes: &'a [u8],
         executable: bool,
     ) -> Result<(), PathConflict> {
+        self.insert(path, Entry::File { bytes, executable })
+    }
+
+    /// Works like [`add`](Self::add), for a file that is opened only if it is needed.
+    ///
+    /// # Errors
+    /// As [`add`](Self::add).
+    pub fn add_unloaded(
+        &mut self,
+        path: &'a str,
+        content: Content,
+        size: u64,
+        executable: bool,
+    ) -> Result<(), PathConflict> {
+        self.insert(path, Entry::Unloaded { content, size, executable })
+    }
+
+    fn insert(&mut self, path: &'a str, file: Entry<'a>) -> Result<(), PathConflict> {
         let conflict = || PathConflict(self.name.join(path));
         let mut entry = &mut self.root;
         for name in path.split('/') {
@@ -60,7 +91,7 @@ impl<'a> MemoryDir<'a> {
         if matches!(entry, Entry::Directory(entries) if !entries.is_empty()) {
             return Err(conflict());
         }
-        *entry = Entry::File { bytes, executable };
+        *entry = file;
         Ok(())
     }
 
@@ -94,6 +125,9 @@ impl FileSystem for MemoryDir<'_> {
             Entry::File { bytes, executable } => {
                 Metadata::File { size: bytes.len() as u64, executable, private: None }
             }
+            Entry::Unloaded { size, executable, .. } => {
+                Metadata::File { size, executable, private: None }
+            }
             Entry::Directory(_) => Metadata::Directory,
         })
     }
@@ -105,15 +139,33 @@ impl FileSystem for MemoryDir<'_> {
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         match self.find(dir)? {
             Entry::Directory(entries) => Ok(entries.keys().map(|name| dir.join(name)).collect()),
-            Entry::File { .. } => Err(ErrorKind::NotADirectory.into()),
+            Entry::File { .. } | Entry::Unloaded { .. } => Err(ErrorKind::NotADirectory.into()),
         }
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         match self.find(path)? {
             Entry::File { bytes, .. } => Ok(bytes.to_vec()),
+            Entry::Unloaded { content, size, .. } => {
+                if *size > MAX_LOADED_BYTES
+                    || self.loaded_bytes.fetch_add(*size, Relaxed) + size > MAX_LOADED_BYTES
+                {
+                    return Err(io::Error::other("the files that are read exceed 256 MiB"));
+                }
+                let mut bytes = Vec::new();
+                content()?.take(*size).read_to_end(&mut bytes)?;
+                Ok(bytes)
+            }
             Entry::Directory(_) => Err(ErrorKind::IsADirectory.into()),
         }
+    }
+
+    fn content(&self, path: &Path) -> io::Result<Content> {
+        if let Entry::Unloaded { content, .. } = self.find(path)? {
+            return Ok(Arc::clone(content));
+        }
+        let bytes: Arc<[u8]> = self.read(path)?.into();
+        Ok(Arc::new(move || Ok(Box::new(Cursor::new(Arc::clone(&bytes))) as Box<dyn Read + Send>)))
     }
 
     fn read_text(&self, path: &Path) -> Result<String, Error> {

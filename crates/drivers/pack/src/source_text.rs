@@ -24,6 +24,8 @@ pub struct SourceText {
     pub directories: Vec<DirectoryMount>,
     /// How to build the image of a converted service, if builds were asked for.
     pub build: Option<Box<smr_compose::BuildPlan>>,
+    /// In the first text of a Compose project, what must reach the cluster before its definitions.
+    pub large_images: Vec<crate::LargeImage>,
     /// In the first text of a Compose project, how its variables were filled in.
     pub variables: Option<Box<smr_model::VariableUse>>,
 }

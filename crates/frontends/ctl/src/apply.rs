@@ -13,7 +13,7 @@ use smr_cli_runtime::{
     settings::{Persona, Settings},
 };
 use smr_client::Client;
-use smr_model::{Kind, MASK, ObjectKey, PortMapping, ReplicaKey};
+use smr_model::{Feature, Kind, MASK, ObjectKey, PortMapping, ReplicaKey};
 use smr_pack::BuildSelection;
 use smr_wire::{
     ApplyAction, ApplyQuery, ApplyResponse, FieldChange, NodeView, PackApply, ReplicaQuery,
@@ -50,15 +50,22 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     }
 
     let builds = input.body.builds();
+    let large_images = input.body.large_images();
+    if !large_images.is_empty() {
+        crate::nodes::require_feature(&client, Feature::SafeDefaults, "largeData").await?;
+    }
+    let large_images = if args.dry_run { Vec::new() } else { large_images };
     if args.take_over {
+        image::push_large_files(settings, &client, &large_images).await?;
         return take_over::run(settings, &client, &input, query, &args).await;
     }
 
     let is_terminal =
         std::io::stdin().is_terminal() && smr_cli_runtime::settings::stderr_is_terminal();
     let asks = is_terminal && !args.yes;
-    // A mistake in the file should not take a whole build or backup to show.
-    if (args.build.is_some() || args.backup || asks) && !args.dry_run {
+    // A mistake in the file should not take a whole build, upload or backup to show.
+    let is_slow = args.build.is_some() || args.backup || !large_images.is_empty();
+    if (is_slow || asks) && !args.dry_run {
         let planned = preview(&client, &input, &query).await?;
         if asks {
             query.confirmed = losses::confirm(settings, &planned)?;
@@ -78,6 +85,8 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         query.builds =
             serde_json::json!(image::build::ship(settings, &client, builds).await?).to_string();
     }
+
+    image::push_large_files(settings, &client, &large_images).await?;
 
     // After the build, so that the backup lacks as little as possible.
     if args.backup && !args.dry_run {

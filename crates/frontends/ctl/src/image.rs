@@ -178,6 +178,29 @@ async fn send(
     }
 }
 
+/// Sends those images with large files that the node lacks. Nothing uses them until an apply names them.
+pub(crate) async fn push_large_files(
+    settings: &Settings,
+    client: &Client,
+    images: &[smr_pack::LargeImage],
+) -> Result<(), Error> {
+    for image in images {
+        let (name, build) = (smr_model::LARGE_FILES_REPOSITORY.to_owned(), Some(image.digest()));
+        let mut query = ImagePushQuery { image: name, present: build.clone(), build };
+        if client.push_image(&query, stream::empty::<io::Result<Bytes>>().boxed()).await.is_ok() {
+            continue;
+        }
+
+        query.present = None;
+        let (files, size) = (image.describe(), megabytes(image.size()));
+        settings.printer.note(format_args!("sending {files} ({size})"));
+        client.push_image(&query, image.archive()).await.inspect_err(|_| {
+            settings.printer.note("note: nothing was changed; run the command again")
+        })?;
+    }
+    Ok(())
+}
+
 /// Waits until the images of these groups that are in no registry have their copies, and warns otherwise.
 pub(crate) async fn wait_for_keepers(
     settings: &Settings,

@@ -7,6 +7,7 @@ mod content;
 mod directories;
 mod hooks;
 mod host_config;
+mod large_files;
 mod mount_options;
 mod mounts;
 mod network_mode;

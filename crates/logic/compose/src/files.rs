@@ -5,6 +5,8 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
+use smr_model::LargeFile;
+
 /// Access to the files of a project. Paths are those given by the caller, joined with paths from
 /// the Compose file.
 pub trait Files {
@@ -30,6 +32,15 @@ pub trait Files {
     /// Returns the user and group of a path, if they are those of the project's author.
     fn owner(&self, _path: &Path) -> Option<(u32, u32)> {
         None
+    }
+
+    /// Puts these files into one image, which the caller sends to the cluster, and describes each.
+    ///
+    /// # Errors
+    /// Returns a message that names the file which cannot be sent.
+    fn carry(&self, paths: &[PathBuf]) -> Result<Vec<LargeFile>, String> {
+        let name = paths.first().map(|path| self.name(path)).unwrap_or_default();
+        Err(format!("`{name}` is too large to be sent from this source"))
     }
 
     /// Formats a path for messages.

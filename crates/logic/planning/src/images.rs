@@ -2,6 +2,7 @@
 
 pub(crate) mod builds;
 pub(crate) mod digests;
+mod large_files;
 mod platforms;
 pub(crate) mod pushed;
 pub(crate) mod recorded;

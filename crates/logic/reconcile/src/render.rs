@@ -547,12 +547,14 @@ fn files(at: &str, spec: &ContainersSpec, scope: &Scope<'_>) -> Result<Vec<Conta
             return Err(Reason::new(ReasonCode::MissingObject, message));
         };
         let binary = data.binary_data.get(&mount.key);
-        let Some(text) = data.data.get(&mount.key).or(binary) else {
+        let large = data.large_data.get(&mount.key);
+        let text = data.data.get(&mount.key).or(binary).map(String::as_str);
+        let Some(text) = text.or(large.map(|_| "")) else {
             let message = format!("{at}.resources[{i}].key: `{label}` has no key `{}`", mount.key);
             return Err(Reason::new(ReasonCode::MissingKey, message));
         };
         let content = if mount.raw || binary.is_some_and(|text| !text.contains("((")) {
-            text.clone()
+            text.to_owned()
         } else {
             let field = if binary.is_some() { "binaryData" } else { "data" };
             let rendered = scope.text(&format!("{label} spec.{field}.{}", mount.key), text);
@@ -576,6 +578,7 @@ fn files(at: &str, spec: &ContainersSpec, scope: &Scope<'_>) -> Result<Vec<Conta
             gid: permissions.group.unwrap_or(0),
             mode: permissions.permissions.unwrap_or(DEFAULT_FILE_MODE),
             base64: binary.is_some(),
+            large: large.cloned(),
         });
     }
     Ok(files)

@@ -49,6 +49,9 @@ impl Definition {
     /// Returns the paths of the fields in use that a node without `feature` would ignore.
     pub fn fields_requiring(&self, feature: Feature) -> Vec<String> {
         match (feature, &self.spec) {
+            (Feature::SafeDefaults, Spec::Resource(spec)) if !spec.large_data.is_empty() => {
+                vec!["spec.largeData".to_owned()]
+            }
             (Feature::SafeDefaults, Spec::Configuration(spec) | Spec::Resource(spec))
                 if spec.is_stored_compressed() =>
             {

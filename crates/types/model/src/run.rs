@@ -5,6 +5,7 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    LargeFile,
     quantity::{Bytes, Cpus},
     spec::{EngineOptions, Hook, VolumesFrom},
 };
@@ -254,6 +255,9 @@ pub struct ContainerFile {
     /// Whether `content` is base64 of the file's bytes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub base64: bool,
+    /// Where the content is, if it is too large for `content`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub large: Option<LargeFile>,
 }
 
 impl ContainerFile {
@@ -261,10 +265,11 @@ impl ContainerFile {
     #[must_use]
     pub fn with_bytes(&self, bytes: &[u8]) -> Self {
         use base64::{Engine, engine::general_purpose::STANDARD};
-        Self { content: STANDARD.encode(bytes), base64: true, path: self.path.clone(), ..*self }
+        let (content, path) = (STANDARD.encode(bytes), self.path.clone());
+        Self { content, base64: true, path, large: None, ..*self }
     }
 
-    /// Returns the file's bytes; empty if the content is invalid base64.
+    /// Returns the file's bytes; empty if it is `large`, or if the content is invalid base64.
     pub fn bytes(&self) -> Cow<'_, [u8]> {
         use base64::{Engine, engine::general_purpose::STANDARD};
         if self.base64 {

@@ -97,6 +97,7 @@ pub(super) fn assemble(
             settled: agent.settled(),
         }),
     };
+    gitops.set_images(Arc::clone(&runtime.images));
     Ok((runtime, take_overs))
 }
 

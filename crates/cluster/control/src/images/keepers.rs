@@ -107,6 +107,7 @@ impl ImagesHandle<'_> {
                 }
             }
         }
+        images.extend(self.large_images_to_keep()?);
         if images.is_empty() {
             return Ok(Vec::new());
         }
@@ -126,6 +127,36 @@ impl ImagesHandle<'_> {
             keepers: keepers(&group, &candidates),
         };
         Ok(images.into_iter().map(assign).collect())
+    }
+
+    /// Returns the images with the large files of current and last completed releases, each with its group.
+    fn large_images_to_keep(self) -> Result<BTreeMap<(String, String), ObjectKey>, Error> {
+        let (planner, mut images) = (self.control.planner(), BTreeMap::new());
+        for group in planner.all_large_images()?.into_keys() {
+            for current in planner.services_in(Some(group.as_str()), |_| true)? {
+                let key = current.key();
+                let completed = current.lineage.last_completed;
+                let completed =
+                    completed.and_then(|it| self.control.objects().generation(&key, it).ok()?);
+                for object in completed.iter().chain([&current]) {
+                    for image in planner.large_images(object).unwrap_or_default() {
+                        images.insert((group.clone(), image), key.clone());
+                    }
+                }
+            }
+        }
+        Ok(images)
+    }
+
+    /// Returns the images with the large files of a service's current generation, from the local copy.
+    pub fn large_images_of(self, key: &ObjectKey) -> Result<BTreeSet<String>, Error> {
+        Ok(self.control.planner().current_large_images(key)?)
+    }
+
+    /// Returns the digests of the images with large files that a release or a rollback may need.
+    pub fn large_image_digests(self) -> Result<Vec<String>, Error> {
+        let all = self.control.planner().all_large_images()?;
+        Ok(all.values().flatten().map(|it| digest_of(it).to_owned()).collect())
     }
 
     /// Asks the keepers which of their images they have.
@@ -193,6 +224,9 @@ impl ImagesHandle<'_> {
     ) -> Result<(), Error> {
         let mut needed = shipped(original, &self.pushed_images()?);
         needed.retain(|image| current.inputs.images.values().all(|it| it != digest_of(image)));
+        let large = self.control.planner().large_images(original)?;
+        let large_in_use = self.control.planner().large_images(current)?;
+        needed.extend(large.difference(&large_in_use).cloned());
         let Some(registries) = self.control.inner.registries.get().filter(|_| !needed.is_empty())
         else {
             return Ok(());
@@ -205,7 +239,7 @@ impl ImagesHandle<'_> {
         let key = original.key();
         for image in needed.into_iter().filter(|it| is_known && !present.contains(digest_of(it))) {
             // The tag may have come from its registry until it was first pushed.
-            if !self.is_build(&key, &image) {
+            if !self.is_build(&key, &image) && !large.contains(&image) {
                 let query = registries.digest(image.clone(), self.registry_auth(&image).await);
                 if let Ok(Ok(_)) = timeout(REGISTRY_TIMEOUT, query).await {
                     continue;

@@ -195,6 +195,7 @@ impl<'a> NodesHandle<'a> {
             let Ok(Some(object)) = self.control.objects().generation(&key, generation) else {
                 continue;
             };
+            all.extend(self.control.planner().large_images(&object).unwrap_or_default());
             for image in images(&object.definition) {
                 let recorded =
                     object.inputs.recorded.0.get(&image).into_iter().flat_map(|it| &it.0);

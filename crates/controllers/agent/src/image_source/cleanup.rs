@@ -218,6 +218,7 @@ impl ImageSource {
                 needed.extend(recorded.flat_map(|it| [it.digest, it.id]));
             }
         }
+        needed.extend(self.control.images().large_image_digests()?);
         let tagged = self.control.images().tagged_images()?.into_values();
         needed.extend(tagged.flat_map(|it| [it.digest, it.registry_digest]));
         Ok(needed)

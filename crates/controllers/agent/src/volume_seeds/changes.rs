@@ -93,8 +93,13 @@ struct LocalFile {
     mode: u32,
 }
 
+/// Returns the digest of a file of a release, whose content may be elsewhere.
+pub(super) fn digest_of(file: &ContainerFile) -> String {
+    file.large.as_ref().map_or_else(|| digest(&file.bytes()), |it| shortened(it.digest.clone()))
+}
+
 fn shortened(digest: String) -> String {
-    digest.chars().take(DIGEST_DIGITS).collect()
+    digest.trim_start_matches("sha256:").chars().take(DIGEST_DIGITS).collect()
 }
 
 /// Returns the path of the log without which a SQLite database is incomplete.
@@ -118,7 +123,7 @@ impl Shipped {
 
 impl Version {
     fn of(file: &ContainerFile) -> Self {
-        Self(digest(&file.bytes()), file.mode)
+        Self(digest_of(file), file.mode)
     }
 }
 
@@ -208,17 +213,22 @@ impl SeededFiles {
         let Some(history) = self.0.get(path) else { return Verdict::Settle };
         let has_log = log_of(path).is_some_and(|log| found.contains_key(&log));
         let is_missing = !found.contains_key(path);
-        let bytes = match found.get(path) {
-            Some(VolumeFile::Text(bytes)) if !has_log => Some(bytes.as_slice()),
-            _ => None,
+        let (bytes, found_digest, size) = match found.get(path).filter(|_| !has_log) {
+            Some(VolumeFile::Text(bytes)) => {
+                (Some(bytes.as_slice()), Some(digest(bytes)), Some(bytes.len() as u64))
+            }
+            Some(VolumeFile::Large { digest, size }) => {
+                (None, Some(shortened(digest.clone())), Some(*size))
+            }
+            _ => (None, None, None),
         };
-        let is_shipped = bytes.is_some_and(|bytes| history.shipped.has(bytes));
+        let is_shipped = found_digest.as_ref().is_some_and(|it| history.shipped.0.contains(it));
 
         let Some(wanted) = release.get(path).copied() else {
             return history.judge_deletion(is_shipped, release);
         };
         let (version, content) = (Version::of(wanted), wanted.bytes());
-        if bytes == Some(&*content) {
+        if found_digest.as_ref() == Some(&version.0) {
             let has_other_mode = history.settled.as_ref().is_some_and(|it| it.1 != version.1);
             return if has_other_mode { Verdict::Write } else { Verdict::Settle };
         }
@@ -241,7 +251,11 @@ impl SeededFiles {
         }
 
         let may_be_missing = history.settled.is_none() || history.is_reopened || history.is_writing;
-        let is_truncated = history.is_writing && bytes.is_some_and(|it| content.starts_with(it));
+        let is_part = match &wanted.large {
+            Some(large) => size.is_some_and(|size| size < large.size),
+            None => bytes.is_some_and(|it| content.starts_with(it)),
+        };
+        let is_truncated = history.is_writing && is_part;
         if is_shipped || is_truncated || (is_missing && may_be_missing) {
             Verdict::Write
         } else if history.is_reopened && history.shipped.0.len() == 1 {
@@ -508,5 +522,28 @@ mod tests {
 
         assert_eq!(volume.sync("a=twenty b=twenty c=twenty", None), "Conflict c");
         assert!(volume.has("a=twenty b=twenty c=theirs"));
+    }
+
+    #[test]
+    fn a_large_file_is_judged_by_its_digest() {
+        let named = |digit: &str| format!("sha256:{}", digit.repeat(64));
+        let [old, new] = ["1", "2"].map(|digit| {
+            let large = smr_model::LargeFile { digest: named(digit), size: 9, image: named(digit) };
+            [ContainerFile { path: "dump".to_owned(), large: Some(large), ..Default::default() }]
+        });
+        let judge = |record: &SeededFiles, digit: &str, size: u64| {
+            let found = [("dump".to_owned(), VolumeFile::Large { digest: named(digit), size })];
+            record.judge("dump", &release(&new), &BTreeMap::from(found), None)
+        };
+
+        let mut record = SeededFiles::filled(&release(&old), Timestamp::UNIX_EPOCH);
+        assert_eq!(record.ship(&release(&new)), ["dump"]);
+        assert_eq!(judge(&record, "1", 9), Verdict::Write);
+        assert_eq!(judge(&record, "2", 9), Verdict::Settle);
+        assert_eq!(judge(&record, "3", 4), Verdict::Conflict);
+
+        record.begin_write("dump");
+        assert_eq!(judge(&record, "3", 4), Verdict::Write, "an interrupted copy is repeated");
+        assert_eq!(judge(&record, "3", 9), Verdict::Conflict);
     }
 }

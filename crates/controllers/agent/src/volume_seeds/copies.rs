@@ -18,7 +18,7 @@ use smr_model::{ContainerFile, EngineSpec, FileSide, ReplicaKey, SyncReport};
 
 use super::{
     Error, Replica, VolumeSeeds,
-    changes::{Shipped, digest},
+    changes::{Shipped, digest, digest_of},
     record::Record,
 };
 
@@ -62,9 +62,9 @@ fn ship(copies: &mut Copies, spec: &EngineSpec) -> BTreeSet<String> {
 
     let mut conflicts = BTreeSet::new();
     for file in lasting_files(spec) {
-        let (copy, version) = (copies.entry(file.path.clone()).or_default(), digest(&file.bytes()));
+        let (copy, version) = (copies.entry(file.path.clone()).or_default(), digest_of(file));
         copy.shipped.add(version.clone());
-        copy.written.take_if(|written| written.bytes() == file.bytes());
+        copy.written.take_if(|written| digest_of(written) == version);
         if copy.written.is_none() {
             copy.settled = version;
         } else if copy.settled != version {
@@ -153,8 +153,10 @@ impl Replica<'_> {
         ship(&mut copies, spec);
 
         for file in lasting_files(spec) {
-            let specs = &mut copies.entry(file.path.clone()).or_default().specs;
-            if !specs.contains(&owner.spec_hash) {
+            let FileCopy { specs, written, .. } = copies.entry(file.path.clone()).or_default();
+            // A large file is read-only, unless the container has got what an earlier one wrote.
+            let is_writable = file.large.is_none() || written.is_some();
+            if is_writable && !specs.contains(&owner.spec_hash) {
                 specs.insert(0, owner.spec_hash.clone());
                 specs.truncate(MAX_SPECS);
             }
@@ -191,7 +193,7 @@ impl Replica<'_> {
         for file in disputed {
             let side = record.row.decisions.get(relative(&file.path));
             let Some((side, copy)) = side.zip(copies.get_mut(&file.path)) else { continue };
-            copy.settled = digest(&file.bytes());
+            copy.settled = digest_of(file);
 
             if let Some(written) = copy.written.take_if(|_| *side == FileSide::Project) {
                 let kept = ContainerFile { path: relative(&file.path).to_owned(), ..written };

@@ -99,6 +99,13 @@ async fn load(dir: &Path, control: Control) -> Result<(LoadedSources, Variables)
     });
     let (loaded, variables) = read.await.map_err(|it| Failure::internal(&it.to_string()))?;
     let loaded = loaded.map_err(|failure| variables.redact_failure(failure))?;
+    if let Some(image) = loaded.sources.iter().find_map(|it| it.large_images.first()) {
+        return Err(refuse(format!(
+            "a manifests directory cannot send large files, such as {}; mount them by an absolute path, or \
+             use `smrctl apply`",
+            image.describe()
+        )));
+    }
     if loaded.is_name_derived {
         let message = "add `name:` to the Compose file, or the project would start with empty volumes when its \
                        directory is renamed";

@@ -276,10 +276,10 @@ impl DockerEngine {
         // The engine follows links in the destination, but creates missing directories only for
         // the paths in an archive.
         let (parent, name) = path.rsplit_once('/').unwrap_or_default();
-        if self.upload(context, id, &format!("{parent}/"), archive(name)?).await.is_ok() {
+        if self.upload(context, id, &format!("{parent}/"), archive(name)?.into()).await.is_ok() {
             return Ok(());
         }
-        self.upload(context, id, "/", archive(path)?).await
+        self.upload(context, id, "/", archive(path)?.into()).await
     }
 }
 

@@ -202,6 +202,8 @@ impl DockerEngine {
         let (mut files, blocks_copies) = (Vec::new(), blocks_copies(spec));
         for file in &spec.files {
             match delivery_for(spec, &file.path) {
+                // What the container wrote to it could not be saved, and would be lost with it.
+                _ if file.large.is_some() => files.push((file, true)),
                 FileDelivery::Copied if blocks_copies => files.push((file, false)),
                 FileDelivery::Copied => shelved.files.push(file.clone()),
                 FileDelivery::Mounted { read_only } => files.push((file, read_only)),
@@ -358,9 +360,13 @@ impl DockerEngine {
         context: &OperationContext,
         container: &str,
         path: &str,
-        archive: Vec<u8>,
+        archive: files::Upload,
     ) -> Result<(), Error> {
-        let archive = bytes::Bytes::from(archive);
+        if !archive.large.is_empty() {
+            return self.upload_large(context, container, path, archive).await;
+        }
+
+        let archive = bytes::Bytes::from(archive.bytes);
         let options = UploadToContainerOptionsBuilder::new().path(path).build();
         let upload = |api: Arc<Api>| {
             let (options, body) = (options.clone(), body_full(archive.clone()));
@@ -434,7 +440,7 @@ impl DockerEngine {
                 self.remove_file_volume_of(&container).await;
             }
         }
-        if !is_sweep_due {
+        if !is_sweep_due || super::large_files::is_copying() {
             return;
         }
         let now = Timestamp::now();

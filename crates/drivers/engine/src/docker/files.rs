@@ -7,18 +7,31 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use smr_model::{ContainerFile, FileDirectory};
+use smr_model::{ContainerFile, FileDirectory, LargeFile};
+
+/// An archive that lacks the content of its large files.
+pub(super) struct Upload {
+    pub(super) bytes: Vec<u8>,
+    /// Each of those files, with the position in `bytes` at which its content belongs.
+    pub(super) large: Vec<(usize, LargeFile)>,
+}
+
+impl From<Vec<u8>> for Upload {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self { bytes, large: Vec::new() }
+    }
+}
 
 /// Builds an archive of the files, relative to the root. It has no directory entries, which would
 /// overwrite the owner and mode of existing directories. The engine creates missing ones (root,
 /// 0755).
-pub(super) fn archive(files: &[ContainerFile]) -> io::Result<Vec<u8>> {
+pub(super) fn archive(files: &[ContainerFile]) -> io::Result<Upload> {
     append(tar::Builder::new(Vec::new()), files)
 }
 
 /// Builds an archive of a seed under `root`. A seed with an owner has entries for its directories,
 /// because that user could not create files in those of root.
-pub(super) fn seed_archive(root: &str, seed: &FileDirectory) -> io::Result<Vec<u8>> {
+pub(super) fn seed_archive(root: &str, seed: &FileDirectory) -> io::Result<Upload> {
     let root = root.trim_matches('/');
     let mut builder = tar::Builder::new(Vec::new());
     if let Some(owner) = seed.owner {
@@ -54,7 +67,7 @@ pub(super) const PRIVATE_DIR: &str = "private";
 pub(super) fn private_archive(
     directories: &[String],
     files: &[ContainerFile],
-) -> io::Result<Vec<u8>> {
+) -> io::Result<Upload> {
     let mut builder = tar::Builder::new(Vec::new());
     let inner = directories.iter().map(|name| (format!("{PRIVATE_DIR}/{name}"), 0o755));
     for (name, mode) in iter::once((PRIVATE_DIR.to_owned(), 0o700)).chain(inner) {
@@ -73,21 +86,22 @@ fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-fn append(mut builder: tar::Builder<Vec<u8>>, files: &[ContainerFile]) -> io::Result<Vec<u8>> {
-    let now = now();
+fn append(mut builder: tar::Builder<Vec<u8>>, files: &[ContainerFile]) -> io::Result<Upload> {
+    let (now, mut large) = (now(), Vec::new());
     for file in files {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Regular);
         let bytes = file.bytes();
-        header.set_size(bytes.len() as u64);
+        header.set_size(file.large.as_ref().map_or(bytes.len() as u64, |it| it.size));
         header.set_mode(file.mode);
         header.set_uid(u64::from(file.uid));
         header.set_gid(u64::from(file.gid));
         header.set_mtime(now);
         let path = file.path.trim_start_matches('/');
         builder.append_data(&mut header, path, bytes.as_ref())?;
+        large.extend(file.large.clone().map(|it| (builder.get_ref().len(), it)));
     }
-    builder.into_inner()
+    Ok(Upload { bytes: builder.into_inner()?, large })
 }
 
 /// Returns whether the start of a directory's archive shows that it is empty. Ignores `lost+found`,
@@ -132,7 +146,7 @@ mod tests {
         let entries = |owner| {
             let file = ContainerFile { path: "a/b".to_owned(), uid: 7, ..ContainerFile::default() };
             let seed = FileDirectory { files: vec![file], owner, ..FileDirectory::default() };
-            let bytes = seed_archive("/srv/data", &seed).unwrap();
+            let bytes = seed_archive("/srv/data", &seed).unwrap().bytes;
             let mut archive = tar::Archive::new(bytes.as_slice());
             let all = archive.entries().unwrap().map(Result::unwrap);
             all.map(|it| (it.path().unwrap().into_owned(), it.header().uid().unwrap()))
@@ -153,8 +167,9 @@ mod tests {
             gid: 101,
             mode: 0o640,
             base64: false,
+            large: None,
         };
-        let bytes = archive(&[file]).unwrap();
+        let bytes = archive(&[file]).unwrap().bytes;
         let mut tar = tar::Archive::new(bytes.as_slice());
         let mut entries = tar.entries().unwrap();
         let mut entry = entries.next().unwrap().unwrap();
@@ -172,12 +187,29 @@ mod tests {
 
     #[test]
     fn a_directory_with_anything_in_it_is_not_empty() {
-        let empty = private_archive(&[], &[]).unwrap();
+        let empty = private_archive(&[], &[]).unwrap().bytes;
         assert!(is_empty_directory(&empty));
         let file =
             ContainerFile { path: "a".into(), content: "x".repeat(2000), ..Default::default() };
-        let full = private_archive(&[], &[file]).unwrap();
+        let full = private_archive(&[], &[file]).unwrap().bytes;
         assert!(!is_empty_directory(&full) && !is_empty_directory(&full[..1100]));
+    }
+
+    #[test]
+    fn the_content_of_a_large_file_fits_into_its_gap() {
+        let large = Some(LargeFile { size: 1024, ..LargeFile::default() });
+        let first = ContainerFile { path: "d".repeat(200), large, ..Default::default() };
+        let second = ContainerFile { path: "b".into(), content: "x".into(), ..Default::default() };
+        let Upload { bytes, large } = archive(&[first, second]).unwrap();
+
+        let (before, after) = bytes.split_at(large[0].0);
+        let whole = [before, &[7; 1024][..], after].concat();
+        let mut tar = tar::Archive::new(whole.as_slice());
+        let mut contents = Vec::new();
+        for entry in tar.entries().unwrap() {
+            entry.unwrap().read_to_end(&mut contents).unwrap();
+        }
+        assert_eq!(contents, [&[7; 1024][..], &b"x"[..]].concat());
     }
 
     #[test]
@@ -188,7 +220,7 @@ mod tests {
             base64: true,
             ..Default::default()
         };
-        let bytes = archive(&[file]).unwrap();
+        let bytes = archive(&[file]).unwrap().bytes;
         let mut tar = tar::Archive::new(bytes.as_slice());
         let mut content = Vec::new();
         tar.entries().unwrap().next().unwrap().unwrap().read_to_end(&mut content).unwrap();

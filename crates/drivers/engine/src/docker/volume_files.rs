@@ -90,6 +90,9 @@ impl DockerEngine {
             let mut found = BTreeMap::new();
             for path in paths {
                 let mut file = self.read_file(&context, &helper, &helper_path(path)).await;
+                if matches!(file, Ok(Some(VolumeFile::Other))) {
+                    file = Ok(Some(self.hash_file(&context, &helper, &helper_path(path)).await?));
+                }
                 // The engine fails for a path below a file, which must not hold up the other paths.
                 for (end, _) in path.match_indices('/') {
                     if file.is_err()
@@ -175,7 +178,7 @@ impl DockerEngine {
         &self,
         volume: &str,
         image: &str,
-        archive: impl FnOnce(Option<(u32, u32)>) -> std::io::Result<Vec<u8>>,
+        archive: impl FnOnce(Option<(u32, u32)>) -> std::io::Result<files::Upload>,
     ) -> Result<(), Error> {
         let context = OperationContext::volume("write files to", volume);
         let helper = self.open_files(&context, volume, image).await?;
@@ -227,7 +230,7 @@ impl DockerEngine {
         source: &str,
         image: &str,
         command: Vec<String>,
-        archive: Option<Vec<u8>>,
+        archive: Option<files::Upload>,
     ) -> Result<(), Error> {
         let program = command.first().cloned().unwrap_or_default();
         let mounts = vec![helper_mount(source)];
@@ -292,10 +295,14 @@ mod tests {
             let content = "x".repeat(size);
             files::archive(&[ContainerFile { path: "/a".into(), content, ..Default::default() }])
                 .unwrap()
+                .bytes
         };
         assert_eq!(first_entry(&file(3)), VolumeFile::Text(b"xxx".to_vec()));
         assert_eq!(first_entry(&file(MAX_FILE_BYTES + 1)), VolumeFile::Other);
         assert_eq!(first_entry(&file(2000)[..1000]), VolumeFile::Other, "what was cut off is none");
-        assert_eq!(first_entry(&files::private_archive(&[], &[]).unwrap()), VolumeFile::Other);
+        assert_eq!(
+            first_entry(&files::private_archive(&[], &[]).unwrap().bytes),
+            VolumeFile::Other
+        );
     }
 }

@@ -4,4 +4,5 @@
 
 mod compose;
 mod generated;
+mod large_files;
 mod project_files;

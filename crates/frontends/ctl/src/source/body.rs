@@ -117,6 +117,11 @@ impl Body {
         self.segments.iter().filter_map(|it| it.piece.build.as_deref().cloned()).collect()
     }
 
+    /// Returns the images with the large files of the Compose projects.
+    pub(crate) fn large_images(&self) -> Vec<smr_pack::LargeImage> {
+        self.segments.iter().flat_map(|it| it.piece.large_images.clone()).collect()
+    }
+
     /// Returns whether the body contains only comments and document separators.
     pub(crate) fn is_empty(&self) -> bool {
         self.text.lines().all(|line| {

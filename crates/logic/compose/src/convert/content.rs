@@ -9,7 +9,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-use super::{Converter, Object, fit_object_name, sanitized_name};
+use super::{Converter, Object, fit_object_name, large_files, sanitized_name};
 use crate::{
     budget::LOOKUP_COST,
     document::Map,
@@ -35,6 +35,8 @@ pub(super) struct Contents {
     used_names: BTreeSet<String>,
     /// The last numeric suffix used for each name, to resolve collisions.
     last_suffixes: BTreeMap<String, usize>,
+    /// The size of the large files so far.
+    pub(super) large_bytes: u64,
 }
 
 impl Contents {
@@ -55,8 +57,14 @@ impl Contents {
         (name, true)
     }
 
-    /// Adds a `resource` object that holds `files`.
-    fn resource(&mut self, name: &str, files: Vec<(String, Vec<u8>)>, location: &SourceLocation) {
+    /// Adds a `resource` object that holds `files`, and refers to the `large` ones.
+    fn resource(
+        &mut self,
+        name: &str,
+        files: Vec<(String, Vec<u8>)>,
+        large: Map,
+        location: &SourceLocation,
+    ) {
         let (mut texts, mut binaries) = (Map::default(), Map::default());
         for (key, bytes) in files {
             match text_or_base64(bytes) {
@@ -68,6 +76,9 @@ impl Contents {
         spec.put("data", texts, location);
         if !binaries.is_empty() {
             spec.put("binaryData", binaries, location);
+        }
+        if !large.is_empty() {
+            spec.put("largeData", large, location);
         }
         self.push("resource", name, location, spec);
     }
@@ -125,6 +136,8 @@ pub(super) struct DirectoryFile {
     pub(super) size: u64,
     pub(super) executable: bool,
     pub(super) private: Option<PrivatePermissions>,
+    /// Whether it travels in an image instead of a definition.
+    pub(super) is_large: bool,
 }
 
 /// A cache of directory listings, since many services may mount the same directory.
@@ -202,7 +215,13 @@ fn list_recursively(
                 let inherited =
                     enclosing.map(|it| PrivatePermissions { mode: it.mode & bits, ..it });
                 let private = private.or(inherited);
-                found.push(DirectoryFile { path: inner, size, executable, private });
+                found.push(DirectoryFile {
+                    path: inner,
+                    size,
+                    executable,
+                    private,
+                    is_large: false,
+                });
             }
             Entry::Missing | Entry::Other => {}
         }
@@ -210,17 +229,7 @@ fn list_recursively(
             return Err(format!("has more than {MAX_FILES} files"));
         }
     }
-    if let Some(large) = found.iter().find(|file| file.size > MAX_FILE_BYTES) {
-        return Err(format!(
-            "contains `{}`, which is {} MiB",
-            large.path,
-            large.size.div_ceil(1 << 20)
-        ));
-    }
-    let total: u64 = found.iter().map(|file| file.size).sum();
-    if total > MAX_DIRECTORY_BYTES {
-        return Err(format!("is {} MiB in total", total.div_ceil(1 << 20)));
-    }
+    large_files::mark(&mut found)?;
     Ok(found)
 }
 
@@ -235,14 +244,17 @@ impl Converter<'_> {
         let key =
             path.file_name().map(|it| it.to_string_lossy().replace(':', "-")).unwrap_or_default();
         let (name, is_new) = self.contents.name(&format!("file {}", path.display()), written);
-        if is_new && let Some(bytes) = self.bytes(path, location) {
-            self.contents.resource(&name, vec![(key.clone(), bytes)], location);
+        if is_new
+            && !self.add_if_large(&name, &key, path, location)
+            && let Some(bytes) = self.bytes(path, location)
+        {
+            self.contents.resource(&name, vec![(key.clone(), bytes)], Map::default(), location);
         }
         (name, key)
     }
 
     /// Embeds a file that is not world-readable, and returns the name of its `resource` object and
-    /// its key. The content is stored only in a `secret` object.
+    /// its key. The content is stored only in a `secret` object, or in an image if it is large.
     pub(super) fn private_file(
         &mut self,
         path: &Path,
@@ -253,10 +265,23 @@ impl Converter<'_> {
         let key = path.file_name().map(|it| it.to_string_lossy().chars().map(plain).collect());
         let key: String = key.unwrap_or_default();
         let (name, is_new) = self.contents.name(&format!("private {}", path.display()), written);
-        if is_new && let Some(bytes) = self.bytes(path, location) {
+        if is_new
+            && !self.add_if_large(&name, &key, path, location)
+            && let Some(bytes) = self.bytes(path, location)
+        {
             self.contents.secret((&self.group, &name), &key, bytes, location);
         }
         (name, key)
+    }
+
+    /// Adds the `resource` object of a single file if that is too large to embed. Returns whether it is.
+    fn add_if_large(&mut self, name: &str, key: &str, path: &Path, at: &SourceLocation) -> bool {
+        let Entry::File { size, .. } = self.files.entry(path) else { return false };
+        if size > MAX_FILE_BYTES {
+            let large = self.large_data(vec![(key.to_owned(), path.to_owned(), size)], at);
+            self.contents.resource(name, Vec::new(), large, at);
+        }
+        size > MAX_FILE_BYTES
     }
 
     /// Embeds the world-readable files of a directory and returns the name of the `resource`
@@ -276,12 +301,17 @@ impl Converter<'_> {
             };
             let found = found.as_ref().as_ref().map_or(&[][..], Vec::as_slice);
             let public = found.iter().filter(|file| file.private.is_none());
-            let files: Vec<_> = public.filter_map(read).collect();
+            let (large, small): (Vec<&DirectoryFile>, Vec<&DirectoryFile>) =
+                public.partition(|file| file.is_large);
+            let files: Vec<_> = small.into_iter().filter_map(read).collect();
             for (key, _) in files.iter().filter(|(key, _)| key.contains(':')) {
                 let message = format!("`{key}` has a `:` in its name");
                 self.report.error(location, "", &message, "rename the file");
             }
-            self.contents.resource(&name, files, location);
+
+            let large = large.iter().map(|it| (it.path.clone(), path.join(&it.path), it.size));
+            let large = self.large_data(large.collect(), location);
+            self.contents.resource(&name, files, large, location);
         }
         name
     }
@@ -294,7 +324,8 @@ impl Converter<'_> {
             Ok(Some(bytes)) if bytes.len() as u64 > MAX_FILE_BYTES => {
                 let size = bytes.len().div_ceil(1 << 20);
                 let message = format!("`{}` is {size} MiB", self.files.name(path));
-                let hint = "files uploaded with a project are limited to 1 MiB; put it in the image or a volume";
+                let hint =
+                    "configs and secrets are limited to 1 MiB; mount the file with `volumes`";
                 self.report.error(location, "", &message, hint);
                 None
             }
@@ -349,7 +380,12 @@ impl Converter<'_> {
         let (resource, is_new) = self.contents.name(&format!("config {name}"), name);
         if is_new {
             let bytes = self.value(&format!("configs.{name}"), object)?;
-            self.contents.resource(&resource, vec![(name.to_owned(), bytes)], &object.location);
+            self.contents.resource(
+                &resource,
+                vec![(name.to_owned(), bytes)],
+                Map::default(),
+                &object.location,
+            );
         }
         Some((resource, name.to_owned()))
     }

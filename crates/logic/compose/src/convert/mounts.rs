@@ -5,12 +5,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use smr_model::{VolumeScope, is_system_path};
+use smr_model::{MAX_LARGE_BYTES, VolumeScope, is_system_path};
 
 use super::{
     Converter, content, content::Directories, directories::numeric_user, escape_template,
-    fit_object_name, mount_options::tmpfs_options, object_name, objects::volume_scope,
-    placement::is_absolute, sanitized_name, service_object_name,
+    fit_object_name, large_files::LIMIT_HINT, mount_options::tmpfs_options, object_name,
+    objects::volume_scope, placement::is_absolute, sanitized_name, service_object_name,
 };
 use crate::{
     collection::Item as _,
@@ -60,12 +60,10 @@ pub(super) fn destination(
     let name = files.name(&path.path);
     match directories.entry(&path.path, files) {
         Entry::File { size, executable, private } => {
-            if size > content::MAX_FILE_BYTES {
+            // The node that has a large file or directory mounts it in place, and no copy is made.
+            if size > if local { content::MAX_FILE_BYTES } else { MAX_LARGE_BYTES } {
                 let why = format!("`{name}` is {} MiB", size.div_ceil(1 << 20));
-                return host_or_refused(
-                    why,
-                    "uploaded files are limited to 1 MiB; put it in the image or a volume",
-                );
+                return host_or_refused(why, LIMIT_HINT);
             }
 
             let is_data = size == 0 || smr_model::is_data_file(&path.written);
@@ -84,6 +82,9 @@ pub(super) fn destination(
             Destination::File { executable, private }
         }
         Entry::Directory(_) => match &*directories.list_files(&path.path, files) {
+            Ok(found) if local && found.iter().any(|file| file.is_large) => {
+                Destination::Host { is_data: true }
+            }
             Ok(found) => {
                 let executable = found.iter().any(|file| file.executable);
                 let private = found.iter().filter_map(|it| Some((it.path.clone(), it.private?)));
@@ -102,11 +103,7 @@ pub(super) fn destination(
                     Destination::Volume { is_empty: found.is_empty(), executable, private }
                 }
             }
-            Err(why) => {
-                let hint = "uploads are limited to 8 MiB per directory and 1 MiB per file; put it in the image, or \
-                    copy it to a volume manually";
-                host_or_refused(format!("`{name}` {why}"), hint)
-            }
+            Err(why) => host_or_refused(format!("`{name}` {why}"), LIMIT_HINT),
         },
         Entry::Missing => {
             let last = path.written.rsplit('/').next().unwrap_or_default();
@@ -379,6 +376,7 @@ impl<'p> Converter<'p> {
                         let file =
                             ProjectFile { path: &path.path, written: &path.written, private };
                         let map = self.project_file(&file, target, executable, mount);
+                        self.report_large_copy(name, mount, &path);
                         return fields.resources.push((map.into(), Some(mount.location.clone())));
                     }
                     Destination::Files { executable, private } => {
@@ -430,6 +428,18 @@ impl<'p> Converter<'p> {
             let target = format!("{}/{inner}", mount.target().trim_end_matches('/'));
             let map = self.project_file(&file, &target, false, mount);
             fields.resources.push((map.into(), Some(mount.location.clone())));
+        }
+    }
+
+    /// What a service wrote to the copy of a large file could not be saved, so nodes mount it read-only.
+    fn report_large_copy(&mut self, name: &str, mount: &Located<Mount>, path: &FilePath) {
+        let entry = self.files.entry(&path.path);
+        let is_large = matches!(entry, Entry::File { size, .. } if size > content::MAX_FILE_BYTES);
+        if is_large && !mount.is_read_only() {
+            let message =
+                format!("`{}` is larger than 1 MiB, so its copy is read-only", path.written);
+            let hint = "add `:ro`, or mount its directory if the service writes to it";
+            self.warning(name, "volumes", &mount.location, &message, hint);
         }
     }
 

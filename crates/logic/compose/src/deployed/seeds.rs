@@ -88,11 +88,14 @@ fn keep_ignored<'a>(files: &mut DataSpec, stored: &'a DataSpec, outer: &[String]
     {
         to.extend(kept.iter().filter_map(|it| Some(((*it).to_owned(), from.get(*it)?.clone()))));
     }
+    let large = kept.iter().filter_map(|it| stored.large_data.get_key_value(*it));
+    files.large_data.extend(large.map(|(path, file)| (path.clone(), file.clone())));
     kept
 }
 
 fn paths(files: &DataSpec) -> BTreeSet<&str> {
-    files.data.keys().chain(files.binary_data.keys()).map(String::as_str).collect()
+    let small = files.data.keys().chain(files.binary_data.keys());
+    small.chain(files.large_data.keys()).map(String::as_str).collect()
 }
 
 fn list<'a>(mut paths: impl Iterator<Item = &'a str>) -> Option<String> {

@@ -444,6 +444,6 @@ fn pairs(map: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
 }
 
 fn entries(spec: &DataSpec) -> BTreeMap<&str, &str> {
-    let DataSpec { data, binary_data } = spec;
+    let DataSpec { data, binary_data, large_data: _ } = spec;
     pairs(data).chain(pairs(binary_data)).collect()
 }

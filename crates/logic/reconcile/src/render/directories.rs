@@ -85,6 +85,8 @@ fn directory(
     let executable: BTreeSet<&String> = volume.executable.iter().collect();
     let texts = data.data.iter().map(|(path, text)| (path, text, false));
     let binaries = data.binary_data.iter().map(|(path, text)| (path, text, true));
+    let no_text = String::new();
+    let large = data.large_data.keys().map(|path| (path, &no_text, false));
     let file = |(path, text, base64): (&String, &String, bool)| {
         if !path.split('/').all(is_name) {
             let message = format!("{field}: `{path}` in `{label}` is not a valid file path");
@@ -106,9 +108,10 @@ fn directory(
             gid: info.group.unwrap_or(0),
             mode: if is_plain { mode & !0o111 } else { mode },
             base64,
+            large: data.large_data.get(path).cloned(),
         })
     };
-    let all = texts.chain(binaries);
+    let all = texts.chain(binaries).chain(large);
     let selected = all.filter(|it| volume.seed_key.is_empty() || *it.0 == volume.seed_key);
     let files = selected.map(file).collect::<Result<_, _>>()?;
     let owner = info.owner.map(|user| (user, info.group.unwrap_or(0)));

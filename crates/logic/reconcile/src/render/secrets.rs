@@ -35,6 +35,7 @@ pub(super) fn files(
             gid: permissions.group.unwrap_or(0),
             mode: permissions.permissions.unwrap_or(DEFAULT_MODE),
             base64: binary.is_some(),
+            large: None,
         };
         let is_rewritten = mount.on_change == SecretChange::Rewrite;
         Ok(SecretFile { file, is_rewritten, signal: mount.signal.clone(), may_be_copied: false })

@@ -26,6 +26,7 @@ pub(super) fn data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
     }
 
     binary_data(kind, spec, problems);
+    large_data(kind, spec, problems);
     for (key, value) in &spec.data {
         let path = field_path("spec.data", key);
         if key.is_empty() {
@@ -74,6 +75,16 @@ fn binary_data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
             && STANDARD.decode(value).is_err()
         {
             problems.error(&path, "is not base64", "use the output of `base64 -w0 FILE`");
+        }
+    }
+}
+
+fn large_data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
+    for (key, file) in &spec.large_data {
+        let is_taken = spec.data.contains_key(key) || spec.binary_data.contains_key(key);
+        if kind != Kind::Resource || is_taken || !file.is_valid() {
+            let hint = "only the apply of a Compose project writes this field";
+            problems.error(field_path("spec.largeData", key), "is not a valid large file", hint);
         }
     }
 }

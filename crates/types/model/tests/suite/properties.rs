@@ -173,11 +173,11 @@ fn definition() -> impl Strategy<Value = Definition> {
             init.map(Box::<InitContainer>::new)
         )),
         map().prop_map(|data| Spec::Secret(DataSpec {
-            binary_data: std::collections::BTreeMap::new(),
+            ..DataSpec::default()
             data
         })),
         map().prop_map(|data| Spec::Resource(DataSpec {
-            binary_data: std::collections::BTreeMap::new(),
+            ..DataSpec::default()
             data
         })),
         (text(), map()).prop_map(|(driver, options)| {
@@ -312,7 +312,7 @@ proptest! {
         let secret = |value: &str| Definition {
             prefix: smr_model::DEFAULT_PREFIX.to_owned(),
             meta: Meta { group: "a".to_owned(), name: "b".to_owned(), ..Default::default() },
-            spec: Spec::Secret(DataSpec { binary_data: std::collections::BTreeMap::new(), data: [("k".to_owned(), value.to_owned())].into() }),
+            spec: Spec::Secret(DataSpec { data: [("k".to_owned(), value.to_owned())].into(), ..DataSpec::default() }),
         };
         let mut shown = serde_json::to_value(secret(&value)).unwrap();
         smr_model::redact(&mut shown, smr_model::Kind::Secret);

@@ -129,6 +129,7 @@ pub(crate) async fn files_are_there_before_the_start(f: &Fixture) {
             gid: 101,
             mode: 0o640,
             base64: false,
+            large: None,
         },
         ContainerFile {
             path: "/tmp/second".into(),
@@ -157,6 +158,7 @@ pub(crate) async fn files_are_there_where_copying_cannot_work(f: &Fixture) {
         gid: uid,
         mode,
         base64: false,
+        large: None,
     };
     let mut spec = f.spec("shelf");
     spec.read_only = true;
