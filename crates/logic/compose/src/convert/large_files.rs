@@ -120,7 +120,7 @@ mod tests {
 
         let pictures = marked(&[&[100_u64][..], &[500_000; 24][..]].concat(), false).unwrap();
         assert!(!pictures[0] && pictures[1..].iter().all(|it| *it));
-        assert!(marked(&[3000; 4096], false).unwrap().iter().all(|it| *it));
+        assert!(marked(&vec![3000; 4096], false).unwrap().iter().all(|it| *it));
         assert!(marked(&[1 << 30; 3], false).unwrap_err().contains("3072 MiB"));
     }
 

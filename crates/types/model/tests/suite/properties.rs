@@ -172,14 +172,8 @@ fn definition() -> impl Strategy<Value = Definition> {
             Box::new(spec),
             init.map(Box::<InitContainer>::new)
         )),
-        map().prop_map(|data| Spec::Secret(DataSpec {
-            ..DataSpec::default()
-            data
-        })),
-        map().prop_map(|data| Spec::Resource(DataSpec {
-            ..DataSpec::default()
-            data
-        })),
+        map().prop_map(|data| Spec::Secret(DataSpec { data, ..DataSpec::default() })),
+        map().prop_map(|data| Spec::Resource(DataSpec { data, ..DataSpec::default() })),
         (text(), map()).prop_map(|(driver, options)| {
             Spec::Network(NetworkSpec { driver, options, ..Default::default() })
         }),
