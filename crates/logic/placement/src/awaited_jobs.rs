@@ -37,7 +37,14 @@ impl Controller {
                 if let Some(state) =
                     object.job_state(dependency).filter(|it| *it != AwaitedJobs::Done)
                 {
-                    self.awaiting.entry(job.clone()).or_default().insert(name.clone());
+                    // A held step cannot start before an earlier one that waits for this object to move.
+                    let steps = self.steps_holding(job);
+                    if !steps.is_empty() && self.is_followed_by_step(name) {
+                        continue;
+                    }
+                    for awaited in steps.into_iter().chain([job.clone()]) {
+                        self.awaiting.entry(awaited).or_default().insert(name.clone());
+                    }
                     worst = worst.max(state);
                 }
             }

@@ -70,7 +70,11 @@ impl Drop for Project {
 
 impl Project {
     async fn new() -> Self {
-        let it = cluster(1).await;
+        Self::on_nodes(1).await
+    }
+
+    async fn on_nodes(count: u64) -> Self {
+        let it = cluster(count).await;
         let diary = Arc::<Mutex<Vec<String>>>::default();
         let agents = tokio::spawn(run_agents(it.control.clone(), Arc::clone(&diary)));
         Self { it, diary, agents }
@@ -117,7 +121,7 @@ impl Project {
 
 async fn run_agents(control: Control, diary: Arc<Mutex<Vec<String>>>) {
     let mut watch = control.store().watch(ASSIGNMENTS.range(), Some(1)).unwrap();
-    let mut running: BTreeMap<ReplicaKey, (String, u64)> = BTreeMap::new();
+    let mut running: BTreeMap<ReplicaKey, (String, u64, u64)> = BTreeMap::new();
 
     while let Some(Ok(batch)) = watch.next().await {
         for event in batch.events.iter() {
@@ -132,17 +136,20 @@ async fn run_agents(control: Control, diary: Arc<Mutex<Vec<String>>>) {
                 continue;
             }
             let Some(assignment) = assignment.filter(|assignment| assignment.node.is_some()) else {
-                if running.remove(&replica).is_none() {
-                    continue;
-                }
+                let Some((_, _, node)) = running.remove(&replica) else { continue };
                 diary.lock().unwrap().push(format!("-{}", replica.name));
-                control.store().delete(&STATUSES.path((&replica, 1))).await.unwrap();
+                control.store().delete(&STATUSES.path((&replica, node))).await.unwrap();
                 continue;
             };
 
-            let wanted = (assignment.uid.clone(), assignment.generation);
-            if running.insert(replica.clone(), wanted.clone()) == Some(wanted) {
+            let node = assignment.node.unwrap();
+            let wanted = (assignment.uid.clone(), assignment.generation, node);
+            let before = running.insert(replica.clone(), wanted.clone());
+            if before == Some(wanted) {
                 continue;
+            }
+            if let Some((_, _, left)) = before.filter(|it| it.2 != node) {
+                control.store().delete(&STATUSES.path((&replica, left))).await.unwrap();
             }
             let object =
                 at_assignment.objects().object_at(&replica.object(), assignment.generation).await;
@@ -159,7 +166,7 @@ async fn run_agents(control: Control, diary: Arc<Mutex<Vec<String>>>) {
                 (false, _) => ReplicaState::Running,
             };
             diary.lock().unwrap().push(format!("+{}:{}", replica.name, spec.tag));
-            report(&control, &replica, 1, assignment.generation, state).await;
+            report(&control, &replica, node, assignment.generation, state).await;
         }
     }
 }
@@ -240,6 +247,45 @@ async fn a_step_waits_for_a_later_one_that_an_earlier_release_has_started() {
         || project.it.rollout("web-pre-1").is_some_and(|it| it.message.contains("g/worker-pre-1"));
     project.it.until("the hold", is_held).await;
     assert_eq!(project.it.generations("web-pre-1"), [1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_waits_for_a_running_one_that_has_left_the_file() {
+    let project = Project::new().await;
+    apply(&project.it.control, &with_step("web", "slow", "")).await;
+    let runs = || project.it.generations("web-pre-1") == [1] && project.it.is_ready("web-pre-1");
+    project.it.until("the step", runs).await;
+
+    apply(&project.it.control, &with_step("site", "1", "")).await;
+    project.it.until("the release", || project.release().is_started).await;
+    assert!(project.release().gates.contains_key("site-pre-1"));
+
+    let step = ReplicaKey::new("g", "web-pre-1", 1);
+    report(&project.it.control, &step, 1, 1, ReplicaState::Completed).await;
+    project.wait_for_entry("+site-pre-1:1", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn steps_keep_their_order_while_the_service_that_they_follow_moves() {
+    let project = Project::on_nodes(2).await;
+    let file = |node: u64, first, second| {
+        let rules = format!("strategy: spread, constraints: [node.id=={node}]");
+        let follows =
+            format!("restart: never, placement: {{{rules}, affinity: [containers/g/web]}}");
+        (with_step("worker", first, "")
+            + &with_step("web", second, &format!("placement: {{{rules}}},")))
+            .replace("restart: never", &follows)
+    };
+    project.ship(&file(1, "1", "1"), ReleaseState::Ready).await;
+
+    // The first step gets a node only once `web` has moved, whose own step comes second.
+    apply(&project.it.control, &file(2, "slow", "2")).await;
+    project.wait_for_entry("+worker-pre-1:slow", 1).await;
+    assert!(project.release().gates.contains_key("web-pre-1"));
+
+    let step = ReplicaKey::new("g", "worker-pre-1", 1);
+    report(&project.it.control, &step, 2, 2, ReplicaState::Completed).await;
+    project.wait_for_entry("+web-pre-1:2", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

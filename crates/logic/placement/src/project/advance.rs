@@ -76,6 +76,8 @@ pub(super) struct Progress<'a> {
     pub(super) claim: &'a dyn Fn(&str, &ObjectKey) -> Claim,
     /// Says whether the last working generation of the named service depends on another service.
     pub(super) relies_on: &'a dyn Fn(&str, &ObjectKey) -> bool,
+    /// Finds a step that has left the project, and still runs.
+    pub(super) running_former_step: &'a dyn Fn() -> Option<String>,
 }
 
 impl Progress<'_> {
@@ -174,36 +176,36 @@ impl Progress<'_> {
     }
 
     /// Returns the services that have to be placed before a step of this release finds a node.
-    fn followed_services(&self) -> impl Iterator<Item = String> {
+    pub(super) fn followed_services(&self) -> impl Iterator<Item = String> {
         let steps = self.release.steps.intersection(&self.release.changed);
         let started = steps.filter(|step| !self.release.gates.contains_key(*step));
         started.filter_map(|step| self.service(step)?.awaits_placement_of)
     }
 
     /// A step without a node lets the services pass, so that they get placed, but not the next step.
-    /// The exception is a service that moves: its rollout may wait for that next step.
     fn wait_for_earlier_step(&self, name: &str) -> Option<GateState> {
         self.wait_for(name).or_else(|| {
             let has_completed = !self.release.gates.contains_key(name)
                 && self.service(name).is_some_and(|facts| facts.has_completed);
-            let is_moving = |service: String| {
-                self.service(&service)
-                    .is_some_and(|it| it.generation > 1 && it.has_reachable_replicas)
-            };
-
-            (!has_completed && !self.followed_services().any(is_moving))
-                .then(|| self.waiting_for(name))
+            (!has_completed).then(|| self.waiting_for(name))
         })
     }
 
     /// A step that an earlier release has started may still run, wherever it stands in the order.
     fn running_step_state(&self, name: &str) -> Option<GateState> {
-        self.release.steps.iter().filter(|other| *other != name).find_map(|other| {
+        let state = self.release.steps.iter().filter(|other| *other != name).find_map(|other| {
             if self.release.gates.contains_key(other) {
                 self.previous_run_state(other)
             } else {
                 self.service(other)?.is_running.then(|| self.waiting_for(other))
             }
+        });
+
+        state.or_else(|| {
+            let job = format!("{}/{}", self.group, (self.running_former_step)()?);
+            Some(GateState::Waiting(format!(
+                "waiting for `{job}` of an earlier release to end; `smrctl stop {job}` cancels it"
+            )))
         })
     }
 

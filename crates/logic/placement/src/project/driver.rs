@@ -48,6 +48,24 @@ impl Controller {
         self.gate_states.get(service).map(|(_, gate_state)| gate_state)
     }
 
+    /// Returns all steps of the release that keeps a step from starting, if one does.
+    pub(crate) fn steps_holding(&self, step: &ServiceKey) -> Vec<ServiceKey> {
+        let release = self.releases.get(&step.group).map(|(release, _)| release);
+        let holder =
+            release.filter(|it| it.steps.contains(&step.name) && it.gates.contains_key(&step.name));
+
+        let names = holder.into_iter().flat_map(|release| &release.steps);
+        names.map(|name| ServiceKey::new(&step.group, name)).collect()
+    }
+
+    /// Returns whether a step of its release finds no node until a service has its new placement.
+    pub(crate) fn is_followed_by_step(&self, service: &ServiceKey) -> bool {
+        self.with_progress(&service.group, |progress| {
+            progress.followed_services().any(|name| name == service.name)
+        })
+        .unwrap_or_default()
+    }
+
     /// Returns whether a service must have no replica on any node.
     pub(crate) fn is_withheld(&self, service: &ServiceKey) -> bool {
         match self.gate_state_of(service) {
@@ -146,12 +164,21 @@ impl Controller {
             |name: &str, orphan: &ObjectKey| self.claim(&ServiceKey::new(group, name), orphan);
         let relies_on =
             |name: &str, other: &ObjectKey| self.relies_on(&ServiceKey::new(group, name), other);
+        let running_former_step = || {
+            let from_group = self.objects.range(ServiceKey::new(group, "")..);
+            from_group.take_while(|(key, _)| key.group == group).find_map(|(key, object)| {
+                let is_former = object.current()?.definition.step_of().is_some()
+                    && !release.services.contains_key(&key.name);
+                (is_former && self.facts(object)?.is_running).then(|| key.name.clone())
+            })
+        };
         Some(read(&Progress {
             group,
             release,
             facts: &facts,
             claim: &claim,
             relies_on: &relies_on,
+            running_former_step: &running_former_step,
         }))
     }
 

@@ -272,7 +272,7 @@ fn plan_gates(
         is_changed || needs_way || previous.gates.contains_key(name) || is_displaced(previous, name)
     };
     let has_pending_steps = steps().any(|step| release.changed.contains(step.name()));
-    let has_stored_steps = steps().any(|step| step.stored.is_some());
+    let has_stored_steps = !previous.steps.is_empty() || steps().any(|it| it.stored.is_some());
 
     // Two migrations of one database must not run at once. A step with a gate has waited for those
     // before it, so the next one need not name them again.
