@@ -71,6 +71,7 @@ pub fn to_definition(
 ) -> Result<(Definition, Vec<String>), InvalidRequest> {
     let name = request["Name"].as_str().unwrap_or_default();
     resource::check_name("network", name)?;
+    resource::check_labels(&request["Labels"], smr_model::NamePlace::Network)?;
     let driver = request["Driver"].as_str().unwrap_or_default();
     let is_set = |field: &str| request[field] == true;
     if matches!(driver, "host" | "null") {
@@ -286,6 +287,8 @@ mod tests {
             json!({}),
             json!({"Name": "a", "Driver": "host"}),
             json!({"Name": "a", "Ingress": true}),
+            json!({"Name": "a", "Labels": {"io.smr.routes": "shop.test"}}),
+            json!({"Name": "a", "Labels": {"io.smr.route": "shop.test"}}),
             json!({"Name": "a", "Driver": "macvlan"}),
             json!({"Name": "a", "Options": {"com.docker.network.bridge.enable_icc": "false"}}),
             json!({"Name": "a", "Options": {smr_model::spec::HOST_BINDING_OPTION: "127.0.0.1"}}),

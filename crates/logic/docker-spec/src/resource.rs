@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
-use smr_model::{Definition, Meta, ObjectKey, Spec, annotations};
+use smr_model::{Definition, Meta, NamePlace, ObjectKey, Spec, annotations, unread_label};
 
 use crate::{Filters, InvalidRequest, identity::docker_request};
 
@@ -54,6 +54,13 @@ pub fn check_name(kind: &str, name: &str) -> Result<(), InvalidRequest> {
         return Err(InvalidRequest(format!("invalid {kind} name {name:?}")));
     }
     Ok(())
+}
+
+/// Refuses a label that seems meant for smr, but has no effect in this place.
+pub fn check_labels(labels: &Value, place: NamePlace) -> Result<(), InvalidRequest> {
+    let mut labels = labels.as_object().into_iter().flatten();
+    let message = labels.find_map(|(name, _)| unread_label(name, place));
+    message.map(InvalidRequest).map_or(Ok(()), Err)
 }
 
 /// Builds the definition of a network or volume. Its labels are kept only in the stored request,

@@ -68,6 +68,7 @@ pub fn to_definition(
     let driver = if driver == "local" { "" } else { driver }.to_owned();
     let spec = VolumeSpec { engine_name: name.to_owned(), driver, driver_opts: options };
     let request = json!({ "Labels": labels });
+    resource::check_labels(&request["Labels"], smr_model::NamePlace::Volume)?;
     resource::definition(docker_names::volume_key(name), Spec::Volume(spec), id, &request)
 }
 
@@ -223,6 +224,17 @@ mod tests {
             volumes.iter().filter(|(_, it)| it.is_prunable()).map(|(name, _)| name).collect();
         assert_eq!(prunable, ["c.a", "unused"]);
         assert_eq!(volumes["written"].nodes, [2].into());
+    }
+
+    #[test]
+    fn a_label_that_seems_meant_for_smr_is_refused() {
+        let create = |label: &str| {
+            to_definition("data", "", [].into(), &[(label.to_owned(), String::new())].into(), "id")
+        };
+        for label in ["io.smr.backup.to", "io.smr.moveable"] {
+            assert!(create(label).unwrap_err().0.contains(label), "{label}");
+        }
+        assert!(create("com.example.backup").is_ok() && create(ANONYMOUS_LABEL).is_ok());
     }
 
     #[test]

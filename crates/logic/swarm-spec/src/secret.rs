@@ -175,6 +175,7 @@ fn check_supported(kind: Kind, spec: &Value, content: &[u8]) -> Result<(), Inval
 /// Returns the name and labels of a spec as JSON. They are stored unencrypted in an annotation, so
 /// the content is left out.
 fn request(name: &str, spec: &Value) -> Result<String, InvalidRequest> {
+    smr_docker_spec::resource::check_labels(&spec["Labels"], smr_model::NamePlace::File)?;
     let mut request = json!({ "Name": name, "Labels": string_map(&spec["Labels"]) });
     if spec["Templating"]["Name"] == TEMPLATE_DRIVER {
         request["Templating"] = json!({ "Name": TEMPLATE_DRIVER });
@@ -284,6 +285,10 @@ mod tests {
             (spec("", b"x"), "name must be provided"),
             (spec("a b", b"x"), "invalid name"),
             (spec("a_", b"x"), "invalid name"),
+            (
+                json!({ "Name": "a", "Data": "eA==", "Labels": { "io.smr.secrets.on-change": "" } }),
+                "is read only directly in a service",
+            ),
             (spec(&"a".repeat(65), b"x"), "invalid name"),
             (json!({ "Name": "a", "Data": "hunter2!" }), "illegal base64"),
             (json!({ "Name": "a", "Driver": { "Name": "vault" } }), "secret drivers"),
