@@ -5,6 +5,7 @@
 mod compose;
 mod histories;
 mod isolation;
+mod losses;
 mod manifests;
 mod packs;
 mod project_data;

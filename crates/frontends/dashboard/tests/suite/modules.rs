@@ -27,12 +27,19 @@ fn javascript_module_tests_pass() {
     // Node.js treats a file as a module based on the adjacent `package.json`.
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("package.json"), "{\"type\":\"module\"}").unwrap();
-    for name in
-        ["address.js", "curve.js", "health.js", "log.js", "model.js", "past.js", "published.js"]
-    {
-        fs::copy(crate_dir.join("assets").join(name), dir.path().join(name)).unwrap();
+    for folder in ["", "pages"] {
+        let target = dir.path().join(folder);
+        fs::create_dir_all(&target).unwrap();
+        for entry in fs::read_dir(crate_dir.join("assets").join(folder)).unwrap().flatten() {
+            if entry.path().extension().is_some_and(|it| it == "js") {
+                fs::copy(entry.path(), target.join(entry.file_name())).unwrap();
+            }
+        }
     }
-    fs::copy(crate_dir.join("tests/modules.js"), dir.path().join("modules.test.js")).unwrap();
+    for name in ["modules", "losses"] {
+        let source = crate_dir.join(format!("tests/{name}.js"));
+        fs::copy(source, dir.path().join(format!("{name}.test.js"))).unwrap();
+    }
     let output = Command::new("node").arg("--test").current_dir(dir.path()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }
