@@ -4,6 +4,7 @@ mod copies;
 mod drain;
 mod failover;
 mod identity;
+mod joining;
 mod local_evidence;
 mod moves;
 mod project_backups;

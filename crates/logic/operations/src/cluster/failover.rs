@@ -42,6 +42,9 @@ impl Plan<'_> {
             }
             Ok(_) if check.state == CheckState::Requested => return Ok(()),
             Ok((placed, _)) => {
+                if !self.leave_joint_standby(stored)? {
+                    return Ok(());
+                }
                 self.delete(&stored.row_key());
                 return self.switch_to_standby(&placed, stored, &check.by);
             }

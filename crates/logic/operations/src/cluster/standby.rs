@@ -39,6 +39,17 @@ impl Plan<'_> {
             return Ok(None);
         }
         let Some(found) = unless_refused(self.set_for_standby(replica))? else { return Ok(retry) };
+        if let Some(joined) = found.as_ref().filter(|it| wanted.together && it.first() != replica) {
+            let mut is_needed = false;
+            for stored in &standbys {
+                if self.is_still_needed(stored, joined)? {
+                    is_needed = true;
+                } else {
+                    self.retire([stored])?;
+                }
+            }
+            return if is_needed { self.fail_over_when_due(replica) } else { Ok(None) };
+        }
         let Some(placed) =
             found.filter(|placed| placed.first() == replica && !placed.set.volumes.is_empty())
         else {
@@ -156,6 +167,7 @@ impl Plan<'_> {
     pub(super) fn record_update(&mut self, target: &StoredCopy, as_of: Timestamp) -> Result {
         let standbys = self.standbys_of(&target.first)?;
         self.retire(standbys.iter().filter(|stored| stored.node != target.node))?;
+        self.forget_joined(target)?;
         let complete = target.copy.clone().completed(CopyState::Standby, as_of);
         let failover_after = self.failover_known_to_sender(&target.copy)?;
         self.put(&target.row_key(), &VolumeCopy { failover_after, ..complete });

@@ -155,14 +155,21 @@ impl Plan<'_> {
     }
 
     /// A receiver refuses files that its copy does not own. When sets join or part, those that another
-    /// copy has received pass to this one.
-    fn inherit_files(&mut self, copy: &mut VolumeCopy, placed: &PlacedSet, node: u64) -> Result {
+    /// copy has received pass to this one. With `spares_standbys`, those stay until its next update.
+    fn inherit_files(
+        &mut self,
+        copy: &mut VolumeCopy,
+        placed: &PlacedSet,
+        node: u64,
+        spares_standbys: bool,
+    ) -> Result {
         for other in self.copies()? {
             if other.node != node || other.first == *placed.first() {
                 continue;
             }
             let is_part = self.is_part_of(&other, placed)?;
-            if is_part {
+            let joint = StoredCopy { first: placed.first().clone(), node, copy: copy.clone() };
+            if is_part && !(spares_standbys && other.has_joined(&joint)) {
                 self.forget_copy(&other)?;
             }
 
@@ -252,7 +259,9 @@ impl Plan<'_> {
             Some(before) if before.state == CopyState::Standby => before.with_set(set),
             before => VolumeCopy::begun(state, set, before, self.now),
         };
-        self.inherit_files(&mut copy, placed, node)?;
+        // Only the update of a complete standby is atomic, and a move leaves no copy on its target.
+        let spares_standbys = state == CopyState::Seeding && copy.state == CopyState::Standby;
+        self.inherit_files(&mut copy, placed, node, spares_standbys)?;
         self.record_ids(&mut copy, placed.node)?;
         self.put(&row, &copy);
         Ok(())

@@ -47,9 +47,11 @@ impl Plan<'_> {
         if copies.iter().any(|stored| stored.node == self.records.node_id()) {
             return Ok(Poll::Pending);
         }
+        let all = self.copies()?;
         copies.retain(|stored| match task {
             Task::Move { to, .. } => stored.node == *to,
-            _ => stored.copy.state.is_updated(),
+            // Two receivers would write to the same volumes.
+            _ => stored.copy.state.is_updated() && !all.iter().any(|it| stored.has_joined(it)),
         });
         // Prefer a seeding copy: it replaces the current standby when it is complete.
         if let Some(chosen) =
@@ -60,9 +62,12 @@ impl Plan<'_> {
         if *task != Task::Standby {
             return Err(Failure::CopyDiscarded);
         }
-        let includes_it =
-            |stored: &StoredCopy| stored.copy.state.is_updated() && stored.copy.set.has(replica);
-        match self.copies()?.into_iter().find(includes_it) {
+        let includes_it = |stored: &StoredCopy| {
+            stored.first != *replica
+                && stored.copy.state.is_updated()
+                && stored.copy.set.has(replica)
+        };
+        match all.into_iter().find(includes_it) {
             Some(other) => Ok(Poll::Ready(Destination::CopiedWith(other.first))),
             None => Err(Failure::NoNodeForStandby(replica.clone())),
         }

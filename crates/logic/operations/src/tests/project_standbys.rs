@@ -82,8 +82,8 @@ fn a_new_service_neither_renames_the_standby_nor_holds_back_its_failover() {
     assert_eq!((keyspace.node_of(&web()), keyspace.node_of(&app)), (2, 1));
 }
 
-#[test]
-fn separate_standbys_stay_separate_until_they_are_joined() {
+/// Returns `db` and `web`, which have just joined their standbys on node 2.
+fn just_joined() -> Keyspace {
     let mut keyspace = Keyspace::new(1, "standby: {}");
     keyspace.lead();
     keyspace.complete_run();
@@ -96,9 +96,34 @@ fn separate_standbys_stay_separate_until_they_are_joined() {
     keyspace.define("db", TOGETHER);
     keyspace.define("web", TOGETHER);
     keyspace.lead_service("web");
-    assert_eq!(keyspace.copied(), ["db standby data-1,web"]);
+    assert_eq!(keyspace.copied(), ["db standby data-1,web", "web standby web"]);
+    keyspace
+}
+
+#[test]
+fn a_service_fails_over_to_its_own_standby_until_the_first_joint_update() {
+    let mut keyspace = just_joined();
+    keyspace.lose_first_node();
+    let standby = keyspace.plan(|plan| plan.fail_over(&web()).unwrap());
+    keyspace.plan(|plan| plan.report_check(&standby, None).unwrap());
+    keyspace.lead_service("web");
+    assert_eq!((keyspace.node_of(&db(1)), keyspace.node_of(&web())), (1, 2));
+    assert_eq!(keyspace.copied(), ["db standby data-1", "web diverged web"]);
+
+    keyspace.plan(|plan| plan.fail_over(&db(1)).unwrap());
+    keyspace.check_standby(None);
+    assert_eq!(keyspace.node_of(&db(1)), 2);
+}
+
+#[test]
+fn separate_standbys_become_one_with_the_first_joint_update() {
+    let mut keyspace = just_joined();
     let owned = keyspace.plan(|plan| plan.copies().unwrap().remove(0).copy.owned);
     assert_eq!(owned, ["data-1", "web"], "the receiver would refuse the files that it has");
+
+    keyspace.lead();
+    keyspace.complete_run();
+    assert_eq!(keyspace.copied(), ["db standby data-1,web"]);
 }
 
 #[test]
