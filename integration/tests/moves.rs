@@ -3,6 +3,7 @@
 mod adoption;
 mod faults;
 mod identity;
+mod project_upgrade;
 mod standby;
 
 use std::{
