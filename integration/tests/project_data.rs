@@ -21,11 +21,11 @@ fn one_command_restores_all_services_and_edits_still_reach_them() -> Result<()> 
     let (db, web) = ("shop/shop-db-1", "shop/shop-web-1");
     let write = |text: &str| {
         sh(node, db, &format!("echo {text} >/rows/last"))?;
-        sh(node, web, &format!("echo {text} >/uploads/last"))
+        sh(node, web, &format!("echo {text} | tee /uploads/last /state.ini"))
     };
     let read = || {
         let row = sh(node, db, "cat /rows/last")?;
-        anyhow::Ok([row, sh(node, web, "cat /uploads/last /conf/site.conf")?].concat())
+        anyhow::Ok([row, sh(node, web, "cat /uploads/last /state.ini /conf/site.conf")?].concat())
     };
 
     laptop.write(
@@ -36,12 +36,14 @@ x-backup: {{to: ops/offsite, schedule: '@yearly', maxPause: 2m}}
 volumes: {{rows: , uploads: }}
 services:
   db: {{{IDLE}, volumes: ['rows:/rows']}}
-  web: {{{IDLE}, volumes: ['uploads:/uploads', './conf:/conf']}}
+  web: {{{IDLE}, volumes: ['uploads:/uploads', './conf:/conf', './state.ini:/state.ini']}}
 "
         ),
     )?;
     // A project that does not run yet has nothing to save.
-    laptop.ok(&format!("umask 022; mkdir conf; echo one >conf/site.conf; {APPLY} --backup"))?;
+    laptop.ok(&format!(
+        "umask 022; mkdir conf; echo one | tee conf/site.conf state.ini; {APPLY} --backup"
+    ))?;
     write("first")?;
     laptop.ok("smrctl volume backup shop --wait")?;
     write("second")?;
@@ -58,9 +60,9 @@ services:
     // The backup has the first version of the file, which must not come back.
     write("third")?;
     laptop.ok("smrctl volume restore shop --yes --wait")?;
-    assert_eq!(read()?, "second\nsecond\ntwo\n");
+    assert_eq!(read()?, "second\nsecond\nsecond\ntwo\n");
     laptop.ok(&format!("echo three >conf/site.conf; {APPLY}"))?;
-    assert_eq!(read()?, "second\nsecond\nthree\n");
+    assert_eq!(read()?, "second\nsecond\nsecond\nthree\n");
     Ok(())
 }
 

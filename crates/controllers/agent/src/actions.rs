@@ -57,7 +57,7 @@ pub(crate) struct Executor {
     /// Storage for the logs of removed containers.
     past_logs: PastLogs,
     /// Syncs the files of projects.
-    volume_seeds: VolumeSeeds,
+    pub(crate) volume_seeds: VolumeSeeds,
     shares: crate::shared_storage::MountedShares,
     /// Why a `preStop` hook has failed, kept until the replica's action has ended.
     hook_failures: Mutex<BTreeMap<ReplicaKey, String>>,
@@ -124,7 +124,7 @@ impl Executor {
         self.hook_failures.lock().unwrap_or_else(PoisonError::into_inner).remove(key)
     }
 
-    fn files_of<'a>(&'a self, key: &'a ReplicaKey) -> volume_seeds::Replica<'a> {
+    pub(crate) fn files_of<'a>(&'a self, key: &'a ReplicaKey) -> volume_seeds::Replica<'a> {
         volume_seeds::Replica { control: &self.control, engine: self.engine.as_ref(), key }
     }
 

@@ -19,6 +19,7 @@ mod staging;
 mod trial;
 mod work;
 mod writers;
+mod written_files;
 
 use std::{
     collections::BTreeMap,

@@ -66,6 +66,7 @@ impl ListedSnapshot {
         let short =
             |text: &str, limit| text.chars().filter(char::is_ascii_graphic).take(limit).collect();
         let mode = serde_json::from_value(self.tag_value("mode").into());
+        let written: u64 = self.tag_value("written").parse().unwrap_or(0);
         let moment = Some(self.tag_value("moment")).filter(|name| ProjectPart::is_name(name));
         Snapshot {
             id: short(&self.id, 8),
@@ -79,7 +80,7 @@ impl ListedSnapshot {
             foreign: false,
             moment: moment.unwrap_or_default().to_owned(),
             with: short(self.tag_value("with"), 4000),
-            bytes: self.summary.total_bytes_processed,
+            bytes: self.summary.total_bytes_processed.saturating_sub(written),
         }
     }
 }

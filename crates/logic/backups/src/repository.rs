@@ -13,6 +13,8 @@ use crate::listing::{BEFORE_RESTORE, COMPLETE, DOUBTED, PARTIAL, PROJECT};
 pub const CACHE: &str = "/cache";
 /// The path of a dump in its snapshot.
 pub const DUMP: &str = "/dump";
+/// The path, in the helper's memory and in a snapshot, of what a replica has written to single mounted files.
+pub const WRITTEN: &str = "/tmp/written.json";
 /// A shell command that writes the target's files from the variables into the helper's memory.
 pub const SETUP: &str = r#"umask 077 && cd /tmp && printf '%s\n' "$SMR_CA" >ca &&
     printf '%s\n' "$SMR_SSH_KEY" >key && printf '%s\n' "$SMR_KNOWN_HOSTS" >hosts"#;
@@ -90,6 +92,12 @@ pub fn data_path(mount_point: &str) -> String {
         }
     }
     path
+}
+
+/// Returns the arguments of `restic backup` that add [`WRITTEN`]. A tag has its size, which must not
+/// hide that the volumes are empty.
+pub fn written_arguments(bytes: usize) -> Vec<String> {
+    words(&format!("--tag written={bytes} {WRITTEN}"))
 }
 
 /// What a snapshot has.

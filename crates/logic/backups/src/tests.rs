@@ -196,3 +196,11 @@ fn the_search_for_files_skips_only_the_backup_target() {
     let expected = format!("{root} -path {root}/backups -prune -o -type f ! -size 0 -print");
     assert_eq!(coverage.find_arguments().join(" "), expected);
 }
+
+#[test]
+fn written_files_do_not_hide_that_the_volumes_are_empty() {
+    let tags = ["complete".to_owned(), crate::written_arguments(70).remove(1)];
+    let snapshot = |total: u64| json!({"id": "a".repeat(64), "tags": tags, "summary": {"total_bytes_processed": total}});
+    let all = Listing::parse(&serde_json::to_vec(&[snapshot(70), snapshot(75)]).unwrap()).unwrap();
+    assert_eq!(all.views().iter().map(|it| it.bytes).collect::<Vec<_>>(), [0, 5]);
+}

@@ -129,7 +129,10 @@ impl Sender<'_> {
                 self.run_pass(Command::Send { commit: None, spools: false }).await?;
                 work.note(&format!("the pass took {:.2} s", since.elapsed().as_secs_f64()));
             }
-            CopyCommand::StopWriters => work.stop_writers(mounts).await?,
+            CopyCommand::StopWriters => {
+                work.stop_writers(mounts).await?;
+                work.save_written_files(mounts).await?;
+            }
             CopyCommand::BlockStarts => work.block_starts(mounts).await?,
             CopyCommand::PauseWriters => {
                 work.pause_writers(

@@ -175,6 +175,7 @@ impl Backups<'_> {
                 let container = work.ready_container().await?;
                 work.run_before(&self.settings).await?;
                 keep(self.save_dump(&container).await?);
+                work.note_files_beside_dump().await;
             }
             BackupCommand::SaveLive => keep(self.save_files(coverage, parent).await?),
             BackupCommand::Meet(stage, limit) => self.keep_pace(stage, limit, passes.alone).await,
@@ -220,11 +221,14 @@ impl Backups<'_> {
     }
 
     async fn save_files(&self, coverage: &Coverage, parent: Option<&str>) -> Result<(String, u64)> {
-        let mut ended = self.try_restic(&self.arguments(coverage, parent), "").await?;
+        let (written, written_bytes) = self.stage_written_files().await?;
+        let arguments = [self.arguments(coverage, parent), written].concat();
+        let mut ended = self.try_restic(&arguments, "").await?;
         if !(self.settings.mode == BackupMode::Live && ended.lacks_only_vanished_files()) {
             ended = ended.restic_success()?;
         }
-        ended.saved.ok_or(Failure::NothingSaved)
+        let (id, bytes) = ended.saved.ok_or(Failure::NothingSaved)?;
+        Ok((id, bytes.saturating_sub(written_bytes)))
     }
 
     fn arguments(&self, coverage: &Coverage, parent: Option<&str>) -> Vec<String> {

@@ -13,6 +13,7 @@ use super::{
     commands::{ExecOutcome, Output},
     shell, words,
 };
+use crate::volume_seeds::WrittenFiles;
 
 /// A snapshot, and the volumes that it really has. restic also lists those that it has excluded.
 pub(super) struct OpenSnapshot {
@@ -21,6 +22,8 @@ pub(super) struct OpenSnapshot {
     pub(super) volumes: BTreeSet<String>,
     /// Those of them that are single files.
     pub(super) files: BTreeSet<String>,
+    /// What the replica had written to the project's single files.
+    pub(super) written: WrittenFiles,
 }
 
 /// Files in a repository: the target's, or the one for staged data.
@@ -78,6 +81,7 @@ impl Backups<'_> {
             listed: listed.clone(),
             volumes: BTreeSet::new(),
             files: BTreeSet::new(),
+            written: WrittenFiles::default(),
         };
         if !snapshot.is_dump() {
             self.list_entries(&format!("{} /data", listed.id), |path, is_directory| {
@@ -92,6 +96,7 @@ impl Backups<'_> {
             if snapshot.volumes.is_empty() || has_nothing {
                 return Err(Failure::EmptySnapshot);
             }
+            snapshot.written = self.read_written_files(&snapshot).await?;
         }
         Ok(snapshot)
     }

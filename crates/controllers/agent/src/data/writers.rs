@@ -16,7 +16,7 @@ const REST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a pause waits for a replica to become ready. One that never does still needs its copies.
 const READY_TIMEOUT: Duration = Duration::from_secs(90);
 
-fn sources(mounts: &[Mount]) -> Sources {
+pub(super) fn sources(mounts: &[Mount]) -> Sources {
     Sources::Mounted(written_sources(mounts).into_iter().map(str::to_owned).collect())
 }
 

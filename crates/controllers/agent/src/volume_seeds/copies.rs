@@ -4,18 +4,22 @@
 //! mounts its configuration without `:ro`, so a changed copy is saved in the keyspace instead: when its
 //! container is replaced, and periodically, for a node that is lost.
 
+mod snapshots;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use smr_control::Control;
 use smr_engine::{Container, ContainerEngine, Role, VolumeFile};
-use smr_keyspace::{OBJECTS, REPLICA_FILES};
-use smr_model::{ContainerFile, EngineSpec, FileSide, ReplicaKey, SyncReport};
+use smr_keyspace::{ASSIGNMENTS, OBJECTS, REPLICA_FILES};
+use smr_model::{ContainerFile, EngineSpec, EngineState, FileSide, ReplicaKey, SyncReport};
 
+pub(crate) use self::snapshots::WrittenFiles;
 use super::{
     Error, Replica, VolumeSeeds,
     changes::{Shipped, digest, digest_of},
@@ -43,6 +47,8 @@ struct FileCopy {
     holder: String,
     /// The spec hashes of the last containers with this copy. Others may have a file of their image there.
     specs: Vec<String>,
+    /// When a restore replaced it. An older container on a node that returns must not undo that.
+    restored_at: Option<Timestamp>,
 }
 
 fn lasting_files(spec: &EngineSpec) -> impl Iterator<Item = &ContainerFile> {
@@ -74,7 +80,51 @@ fn ship(copies: &mut Copies, spec: &EngineSpec) -> BTreeSet<String> {
     conflicts
 }
 
+/// Notes what was `found` in the container `id`, and returns the paths that are too large for that.
+fn note_writes(copies: &mut Copies, id: &str, found: &BTreeMap<String, VolumeFile>) -> Vec<String> {
+    let (mut size, mut too_large) = (0, Vec::new());
+    for (path, copy) in copies {
+        let bytes = match found.get(path) {
+            Some(VolumeFile::Text(bytes)) if copy.shipped.has(bytes) => {
+                let is_reverted = copy.holder == id;
+                copy.written.take_if(|_| is_reverted);
+                continue;
+            }
+            Some(VolumeFile::Text(bytes)) if size + bytes.len() <= MAX_SAVED_BYTES => bytes,
+            Some(_) => {
+                too_large.push(path.clone());
+                continue;
+            }
+            None => continue,
+        };
+        size += bytes.len();
+        copy.written = Some(ContainerFile::default().with_bytes(bytes));
+        id.clone_into(&mut copy.holder);
+    }
+    too_large
+}
+
 impl Replica<'_> {
+    /// Reads the copies that a container was created with, except those that a restore has replaced.
+    async fn read_copies(
+        &self,
+        container: &Container,
+        copies: &Copies,
+    ) -> Result<BTreeMap<String, VolumeFile>, Error> {
+        let Some(owner) = &container.ownership else { return Ok(BTreeMap::new()) };
+        let assignment = self.control.row(&ASSIGNMENTS.key(self.key))?;
+        let is_here = assignment.is_some_and(|it| it.node == Some(self.control.node_id()));
+
+        let mut paths = Vec::new();
+        for (path, copy) in copies {
+            let is_replaced = !is_here && container.created_at < copy.restored_at;
+            if copy.specs.contains(&owner.spec_hash) && !is_replaced {
+                paths.push(path.clone());
+            }
+        }
+        Ok(self.engine.container_files(&container.id, &paths).await?)
+    }
+
     /// Returns the record with what the container `id` has written. Fails if that cannot be stored.
     async fn save_copies(&self, id: &str) -> Result<Option<Record<Copies>>, Error> {
         let mut record = match read(self.control, self.key) {
@@ -85,31 +135,14 @@ impl Replica<'_> {
             }
         };
         let Some(mut copies) = record.content.clone() else { return Ok(Some(record)) };
-        let owner = self.engine.inspect(id).await?.and_then(|container| container.ownership);
-        let hash = owner.map(|it| it.spec_hash).unwrap_or_default();
-        let own = copies.iter().filter(|(_, copy)| copy.specs.contains(&hash));
-        let paths: Vec<String> = own.map(|(path, _)| path.clone()).collect();
-        let found = self.engine.container_files(id, &paths).await;
-        let found = found.inspect_err(|error| self.log(error)).unwrap_or_default();
-
-        let mut size = 0;
-        for (path, copy) in &mut copies {
-            let bytes = match found.get(path) {
-                Some(VolumeFile::Text(bytes)) if copy.shipped.has(bytes) => {
-                    let is_reverted = copy.holder == id;
-                    copy.written.take_if(|_| is_reverted);
-                    continue;
-                }
-                Some(VolumeFile::Text(bytes)) if size + bytes.len() <= MAX_SAVED_BYTES => bytes,
-                Some(_) => {
+        let Some(container) = self.engine.inspect(id).await? else { return Ok(Some(record)) };
+        match self.read_copies(&container, &copies).await {
+            Ok(found) => {
+                for path in note_writes(&mut copies, id, &found) {
                     tracing::warn!(replica = %self.key, %path, "a mounted file is too large to save; mount its directory");
-                    continue;
                 }
-                None => continue,
-            };
-            size += bytes.len();
-            copy.written = Some(ContainerFile::default().with_bytes(bytes));
-            id.clone_into(&mut copy.holder);
+            }
+            Err(error) => self.log(&*error),
         }
 
         if record.content.as_ref() != Some(&copies) {
@@ -258,7 +291,7 @@ impl VolumeSeeds {
                 let replica =
                     Replica { control: &control, engine: engine.as_ref(), key: &owner.replica };
                 if owner.role == Role::Main
-                    && container.is_running()
+                    && container.state == EngineState::Running
                     && !container.name.ends_with(smr_reconcile::PREVIOUS_SUFFIX)
                     && let Err(error) = self.save_copies(replica, &container.id).await
                 {

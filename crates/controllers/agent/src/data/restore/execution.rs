@@ -172,7 +172,17 @@ impl<'a> Execution<'a> {
             }
             RestoreCommand::CopyBack => {
                 let files = self.staged.get_or_init(|| snapshot.saved_files());
-                backups.replace_files(files, coverage).await.map_err(with_way_back)
+                backups.replace_files(files, coverage).await.map_err(with_way_back)?;
+                let written = backups.restore_written_files(&snapshot.written).await;
+                // A restricted worker may store those only once it has the replica.
+                if written.is_err()
+                    && self.replica.is_none()
+                    && work.jobs.control.is_restricted_worker()
+                {
+                    work.note("single mounted files keep their last versions; repeat the restore to replace them");
+                    return Ok(());
+                }
+                written.map_err(with_way_back)
             }
             RestoreCommand::LoadInPlace => {
                 self.dump_load()?.load_in_place().await.map(note_effect).map_err(with_way_back)
@@ -298,8 +308,9 @@ impl<'a> Execution<'a> {
         }
         let backups = self.own_backups().await?;
         let part = backups.work.part.as_deref();
+        let (written, _) = backups.stage_written_files().await?;
         let arguments =
-            [backups.series.before_restore_arguments(part), coverage.backup_arguments()];
+            [backups.series.before_restore_arguments(part), coverage.backup_arguments(), written];
         let ended = backups.try_restic(&arguments.concat(), "").await?;
         // Damaged files may be the reason for the restore.
         let ended = if ended.code == Exit::INCOMPLETE { ended } else { ended.restic_success()? };

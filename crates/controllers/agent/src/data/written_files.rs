@@ -1,0 +1,91 @@
+//! What a replica has written to single mounted files is in no volume. A snapshot has it as one more file.
+
+use smr_backups::{WRITTEN, written_arguments};
+use smr_engine::Role;
+use smr_model::Mount;
+use smr_operations::{Failure, Quote};
+
+use super::{
+    Backups, Result, Work, commands::Output, engine_failed, shell, snapshot::OpenSnapshot, words,
+    writers::sources,
+};
+use crate::{convert::error_chain, volume_seeds::WrittenFiles};
+
+fn failed(error: Box<dyn std::error::Error + Send + Sync>) -> Failure {
+    let cause = error_chain(&*error);
+    Failure::Engine(Quote::new(&format!("cannot read or write its mounted files: {cause}")))
+}
+
+impl Work<'_> {
+    /// Saves what the containers with these mounts have written, for their successors on another node.
+    pub(crate) async fn save_written_files(&self, mounts: &[Mount]) -> Result {
+        let (executor, sources) = (&self.jobs.runner.executor, sources(mounts));
+        let containers = self.jobs.engine.list().await.map_err(engine_failed)?;
+        for container in &containers {
+            let Some(owner) = container.ownership.as_ref() else { continue };
+            if owner.role == Role::Main && container.mounts.iter().any(|it| sources.covers(it)) {
+                let replica = executor.files_of(&owner.replica);
+                executor.volume_seeds.save_copies(replica, &container.id).await.map_err(failed)?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn written_files(&self) -> Result<WrittenFiles> {
+        self.jobs.runner.executor.files_of(self.replica).written_files().await.map_err(failed)
+    }
+
+    /// Names the written files in the log of a dump, whose snapshot can have nothing else.
+    pub(super) async fn note_files_beside_dump(&self) {
+        let files = self.written_files().await.unwrap_or_default();
+        for path in files.changed_paths() {
+            self.note(&format!("a dump lacks what the service has written to `{path}`"));
+        }
+    }
+}
+
+impl Backups<'_> {
+    /// Puts the written files into the helper. Returns the arguments of `restic backup` that add them,
+    /// and their size.
+    pub(super) async fn stage_written_files(&self) -> Result<(Vec<String>, u64)> {
+        let files = self.work.written_files().await?;
+        if files.is_empty() {
+            return Ok((Vec::new(), 0));
+        }
+        for path in &files.too_large {
+            self.work.note(&format!("`{path}` is too large to save; mount its directory"));
+        }
+
+        let json = serde_json::to_vec(&files).map_err(|error| failed(error.into()))?;
+        let size = json.len();
+        let write = shell(r#"umask 077 && cat >"$1""#, [WRITTEN.to_owned()]);
+        let session = self.start_in_helper(write, true).await?;
+        self.feed(session, json.into()).await?.success("`cat` in the helper")?;
+        Ok((written_arguments(size), size as u64))
+    }
+
+    /// Reads the written files of a snapshot, if it has any.
+    pub(super) async fn read_written_files(&self, snapshot: &OpenSnapshot) -> Result<WrittenFiles> {
+        if !snapshot.listed.paths.iter().any(|path| path == WRITTEN) {
+            return Ok(WrittenFiles::default());
+        }
+        let dump = words(&format!("dump --no-lock {} {WRITTEN}", snapshot.listed.id));
+        let session = self.start_restic(&dump, false).await?;
+
+        let mut json: Vec<u8> = Vec::new();
+        let mut read = |line: &[u8]| json = line.to_vec();
+        self.work.finish(session, Output::Lines(&mut read)).await?.restic_success()?;
+        // The parser's message may quote the content.
+        serde_json::from_slice(&json).map_err(|_| failed("the snapshot's list is damaged".into()))
+    }
+
+    /// Gives the stopped replica these files.
+    pub(super) async fn restore_written_files(&self, files: &WrittenFiles) -> Result {
+        if files.is_empty() {
+            return Ok(());
+        }
+        let (executor, image) = (&self.work.jobs.runner.executor, self.image().await?);
+        let replica = executor.files_of(self.work.replica);
+        executor.volume_seeds.restore_copies(replica, files, image).await.map_err(failed)
+    }
+}
