@@ -306,6 +306,12 @@ impl Executor {
         if role == smr_engine::Role::Main {
             crate::kept_files::restore(&self.control, engine, key, &id).await?;
         }
+        if !spec.labels.contains_key(crate::helpers::LABEL)
+            && let Err(error) = self.files_of(key).pass_on_outgrown(&spec, &id).await
+        {
+            engine.remove(&id).await.map_err(failed)?;
+            return Err(lost_files(&*error));
+        }
 
         // A container that is not started at once is not inspected otherwise.
         let details = self.inspect(&id).await.as_ref().map(container_details).unwrap_or_default();

@@ -250,6 +250,11 @@ fn seeded_mounts(spec: &EngineSpec) -> Vec<(&FileDirectory, &Mount)> {
     pairs
 }
 
+/// Names the directory for the files that are kept now.
+fn kept_directory() -> String {
+    Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string()
+}
+
 fn source_of(mount: &Mount) -> &str {
     mount.source.trim_end_matches('/')
 }
@@ -305,7 +310,7 @@ impl Replica<'_> {
 
     /// Saves files that smr has not written, before it replaces them.
     async fn keep(&self, name: &str, image: &str, files: Vec<ContainerFile>) -> Result<(), Error> {
-        let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
+        let time = kept_directory();
         let private = |file: ContainerFile| ContainerFile {
             path: format!("{time}/{}", file.path),
             mode: 0o600,

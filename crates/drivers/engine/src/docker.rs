@@ -73,8 +73,8 @@ use crate::{
     error::Error,
     ownership::{Owner, Ownership},
     types::{
-        Chunk, Container, EngineEvent, EngineInfo, ExecOutcome, ExecRequest, Image, LogRequest,
-        Network, NetworkOutcome, NetworkRequest, Progress, Usage, Volume, VolumeFile,
+        Chunk, Container, EngineEvent, EngineInfo, ExecOutcome, ExecRequest, FileTransfer, Image,
+        LogRequest, Network, NetworkOutcome, NetworkRequest, Progress, Usage, Volume, VolumeFile,
         VolumeOutcome, VolumeRequest,
     },
 };
@@ -422,6 +422,14 @@ impl ContainerEngine for DockerEngine {
         paths: &[String],
     ) -> Result<BTreeMap<String, VolumeFile>, Error> {
         self.read_container_files(id, paths).await
+    }
+
+    async fn save_file(&self, transfer: &FileTransfer<'_>) -> Result<(), Error> {
+        self.save_to_volume(transfer).await
+    }
+
+    async fn load_file(&self, transfer: &FileTransfer<'_>) -> Result<(), Error> {
+        self.load_from_volume(transfer).await
     }
 
     async fn volume_files(

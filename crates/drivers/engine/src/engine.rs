@@ -14,9 +14,9 @@ use crate::{
     image_store::ImageStore,
     ownership::{Owner, Ownership},
     types::{
-        Chunk, Container, EngineEvent, EngineInfo, ExecOutcome, ExecRequest, Image, LogRequest,
-        Network, NetworkOutcome, NetworkRequest, Progress, TerminalSize, Usage, Volume, VolumeFile,
-        VolumeOutcome, VolumeRequest,
+        Chunk, Container, EngineEvent, EngineInfo, ExecOutcome, ExecRequest, FileTransfer, Image,
+        LogRequest, Network, NetworkOutcome, NetworkRequest, Progress, TerminalSize, Usage, Volume,
+        VolumeFile, VolumeOutcome, VolumeRequest,
     },
 };
 
@@ -237,6 +237,13 @@ pub trait ContainerEngine: ImageStore {
         id: &str,
         paths: &[String],
     ) -> Result<BTreeMap<String, VolumeFile>, Error>;
+
+    /// Copies a file of any size from a container into a volume, as [`Self::put_volume_files`] would.
+    async fn save_file(&self, transfer: &FileTransfer<'_>) -> Result<(), Error>;
+
+    /// Copies what [`Self::save_file`] has saved into a container, with its owner and mode. Fails with
+    /// [`Error::NotFound`] if that is gone.
+    async fn load_file(&self, transfer: &FileTransfer<'_>) -> Result<(), Error>;
 
     /// Reads these paths in a volume, omitting missing ones. `image` can be any local image. Fails
     /// with [`Error::NotFound`] if the volume is missing.

@@ -27,7 +27,7 @@ pub use memory::{Call, MemoryEngine, Operation, Program};
 pub use ownership::{Owner, Ownership, Role};
 pub use types::{
     Channel, Chunk, Container, EXEC_OUTPUT_LIMIT, EngineEvent, EngineEventKind, EngineInfo,
-    Ensured, ExecOutcome, ExecRequest, Health, HealthCheck, Image, LogRequest, Network,
-    NetworkOutcome, NetworkRequest, Progress, PullProgress, TerminalSize, Usage, Volume,
+    Ensured, ExecOutcome, ExecRequest, FileTransfer, Health, HealthCheck, Image, LogRequest,
+    Network, NetworkOutcome, NetworkRequest, Progress, PullProgress, TerminalSize, Usage, Volume,
     VolumeFile, VolumeOutcome, VolumeRequest, no_progress,
 };

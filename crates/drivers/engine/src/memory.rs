@@ -30,8 +30,8 @@ use crate::{
     network::{differences, volume_differences},
     ownership::{Owner, Ownership},
     types::{
-        Chunk, Container, EngineEvent, EngineInfo, Ensured, ExecOutcome, ExecRequest, Image,
-        LogRequest, Network, NetworkOutcome, NetworkRequest, Progress, PullProgress, Volume,
+        Chunk, Container, EngineEvent, EngineInfo, Ensured, ExecOutcome, ExecRequest, FileTransfer,
+        Image, LogRequest, Network, NetworkOutcome, NetworkRequest, Progress, PullProgress, Volume,
         VolumeFile, VolumeOutcome, VolumeRequest,
     },
 };
@@ -529,6 +529,22 @@ impl ContainerEngine for MemoryEngine {
         let files = world.containers.get(id).into_iter().flat_map(|it| &it.spec.files);
         let found = files.filter(|file| paths.contains(&file.path));
         Ok(found.map(|it| (it.path.clone(), VolumeFile::Text(it.bytes().into_owned()))).collect())
+    }
+
+    async fn save_file(&self, transfer: &FileTransfer<'_>) -> Result<(), Error> {
+        let paths = [transfer.path.to_owned()];
+        let found = self.container_files(transfer.container, &paths).await?.remove(transfer.path);
+        if let Some(VolumeFile::Text(bytes)) = found {
+            self.world().files_of(transfer.volume)?.insert(transfer.path_in_volume(), bytes);
+        }
+        Ok(())
+    }
+
+    async fn load_file(&self, transfer: &FileTransfer<'_>) -> Result<(), Error> {
+        let saved = self.volume_text(transfer.volume, &transfer.path_in_volume());
+        let missing = || Error::NotFound { what: transfer.path_in_volume(), source: None };
+        self.write_to_container(transfer.container, transfer.path, &saved.ok_or_else(missing)?);
+        Ok(())
     }
 
     async fn volume_files(

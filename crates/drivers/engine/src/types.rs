@@ -301,6 +301,27 @@ pub enum VolumeFile {
     Other,
 }
 
+/// A file in a container, and its place in a volume.
+#[derive(Debug, Clone, Copy)]
+pub struct FileTransfer<'a> {
+    /// The container's id. It need not run.
+    pub container: &'a str,
+    /// The file's absolute path there.
+    pub path: &'a str,
+    /// The volume.
+    pub volume: &'a str,
+    /// The directory of the volume that has the file at that path.
+    pub directory: &'a str,
+    /// Any local image.
+    pub image: &'a str,
+}
+
+impl FileTransfer<'_> {
+    pub(crate) fn path_in_volume(&self) -> String {
+        format!("{}{}", self.directory, self.path)
+    }
+}
+
 impl fmt::Debug for VolumeFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Files may contain secrets.

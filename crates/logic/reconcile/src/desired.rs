@@ -7,7 +7,9 @@ use smr_model::{
 };
 
 use crate::{
-    handover::{OtherNode, ReplicaRole, handover, handover_order, replacement_mode},
+    handover::{
+        OtherNode, ReplicaRole, explicit_order, handover, handover_order, replacement_mode,
+    },
     volumes::{MovableMounts, VolumeLocations, pinning_volume},
 };
 
@@ -32,6 +34,8 @@ pub struct ReplicaView<'a> {
     pub volumes: &'a ReplicaVolumes,
     /// Whether one of its containers runs on this node.
     pub runs_here: bool,
+    /// Whether it has written to a single mounted file, which its next container continues.
+    pub has_written_files: bool,
 }
 
 /// The desired state of a replica on a node.
@@ -76,7 +80,9 @@ impl Desired {
         if let Some(reason) = stop.filter(|_| current.keep_container) {
             return Self::LeftBehind(reason.clone());
         }
-        let order = || assigned.map_or(UpdateOrder::StopFirst, handover_order);
+        let must_stop_first = |spec| view.has_written_files && explicit_order(spec).is_none();
+        let overlapping = assigned.filter(|spec| !must_stop_first(spec));
+        let order = || overlapping.map_or(UpdateOrder::StopFirst, handover_order);
         let transfering = |message| Reason::new(ReasonCode::Transfering, message);
         let transfer = match handover(me, Some(assignment), runs_here, others, order) {
             ReplicaRole::Leave => return Self::Absent,
@@ -90,8 +96,10 @@ impl Desired {
         };
         let generation = assignment.generation;
         match assigned {
-            Some(spec) => {
-                Self::Present { generation, order: replacement_mode(spec, volumes), transfer }
+            Some(_) => {
+                let order =
+                    overlapping.map_or(UpdateOrder::StopFirst, |it| replacement_mode(it, volumes));
+                Self::Present { generation, order, transfer }
             }
             None => {
                 let message = format!("the definition of generation {generation} was not found");
@@ -169,6 +177,7 @@ mod tests {
             others,
             volumes: &ReplicaVolumes::default(),
             runs_here,
+            has_written_files: false,
         };
         let found = match Desired::compute(&view, |node| format!("n{node}")) {
             Desired::Absent => "absent".to_owned(),
@@ -209,8 +218,40 @@ mod tests {
             others: &[],
             volumes: &ReplicaVolumes::default(),
             runs_here: true,
+            has_written_files: false,
         };
         assert_eq!(Desired::compute(&view, |_| String::new()), Desired::LeftBehind(reason));
+    }
+
+    #[test]
+    fn a_replica_that_has_written_to_a_mounted_file_never_runs_twice() {
+        let spec = ContainersSpec::default();
+        let status = RemoteStatus {
+            state: ReplicaState::Running,
+            ready: true,
+            generation: 2,
+            has_container: true,
+        };
+        let compute = |has_written_files| {
+            let view = ReplicaView {
+                me: 1,
+                key: &ReplicaKey::new("g", "n", 1),
+                current: &spec,
+                assignment: Some(&assigned(1)),
+                assigned: Some(&spec),
+                others: &[OtherNode { node: 2, down: false, status }],
+                volumes: &ReplicaVolumes::default(),
+                runs_here: false,
+                has_written_files,
+            };
+            match Desired::compute(&view, |_| String::new()) {
+                Desired::Present { order, transfer, .. } => (order, transfer.is_some()),
+                other => panic!("{other:?}"),
+            }
+        };
+
+        assert_eq!(compute(false), (UpdateOrder::StartFirst, false));
+        assert_eq!(compute(true), (UpdateOrder::StopFirst, true));
     }
 
     #[test]

@@ -144,7 +144,7 @@ pub fn replacement_mode(spec: &ContainersSpec, known: &ReplicaVolumes) -> Update
     if published || by_default { UpdateOrder::StopFirst } else { handover_order(spec) }
 }
 
-fn explicit_order(spec: &ContainersSpec) -> Option<UpdateOrder> {
+pub(crate) fn explicit_order(spec: &ContainersSpec) -> Option<UpdateOrder> {
     spec.update.as_ref().and_then(|update| update.order)
 }
 

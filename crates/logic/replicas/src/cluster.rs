@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use smr_keyspace::{
     ASSIGNMENTS, Change, HEALTH, HOLDS, LOCATIONS, MEMBERS, NODES, OBJECTS, PROJECT_RESTORES,
-    RESTARTS, RUNS, Row, STATUSES, STOPS, spanning,
+    REPLICA_FILES, RESTARTS, RUNS, Row, STATUSES, STOPS, spanning,
 };
 use smr_model::{Assignment, EngineState, Health, ReplicaKey, ReplicaState, ReplicaVolumes};
 use smr_reconcile::{OtherNode, RemoteStatus, has_container};
@@ -68,11 +68,12 @@ pub(crate) enum Effect {
 }
 
 /// The key prefixes that the controller needs.
-pub const PREFIXES: [&str; 12] = [
+pub const PREFIXES: [&str; 13] = [
     HOLDS.prefix(),
     OBJECTS.prefix(),
     STOPS.prefix(),
     PROJECT_RESTORES.prefix(),
+    REPLICA_FILES.prefix(),
     RESTARTS.prefix(),
     RUNS.prefix(),
     ASSIGNMENTS.prefix(),

@@ -109,6 +109,7 @@ impl<R: Records> NodeState<R> {
             others: &self.cluster.remote_statuses(key),
             volumes: &self.cluster.volumes(key),
             runs_here: self.entries.get(key).is_some_and(|entry| entry.replica.is_running()),
+            has_written_files: self.with_written_files.contains(key),
         };
         let (generation, order, transfer) =
             match Desired::compute(&view, |node| self.cluster.name(node)) {

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_keyspace::{Change, HOLDS, OBJECTS, PROJECT_RESTORES, RESTARTS, RUNS, STATUSES, STOPS};
+use smr_keyspace::{
+    Change, HOLDS, OBJECTS, PROJECT_RESTORES, REPLICA_FILES, RESTARTS, RUNS, STATUSES, STOPS,
+};
 use smr_model::{
     Definition, Kind, LocatedVolume, ObjectKey, ProjectRestore, ReplicaKey, ReplicaState,
     ReplicaStatus, Spec, StartState, StoppedReplicas,
@@ -33,6 +35,8 @@ pub(crate) struct NodeState<R: Records> {
     pub(crate) stops: BTreeMap<ObjectKey, StoppedReplicas>,
     /// The restores that keep projects stopped, by group.
     pub(crate) project_restores: BTreeMap<String, ProjectRestore>,
+    /// Replicas that have written to single mounted files.
+    pub(crate) with_written_files: BTreeSet<ReplicaKey>,
     /// The writers that objects wait for.
     pub(crate) holds: BTreeMap<ObjectKey, Hold>,
     /// Replicas that wait for another writer of their volumes.
@@ -118,6 +122,7 @@ impl<R: Records> NodeState<R> {
             runs: BTreeMap::new(),
             stops: BTreeMap::new(),
             project_restores: BTreeMap::new(),
+            with_written_files: BTreeSet::new(),
             holds: BTreeMap::new(),
             waiting_for_writers: BTreeSet::new(),
             restrictions: Default::default(),
@@ -156,6 +161,7 @@ impl<R: Records> NodeState<R> {
         self.runs.clear();
         self.stops.clear();
         self.project_restores.clear();
+        self.with_written_files.clear();
         self.holds.clear();
         self.previous_generations.clear();
         self.dependency_states.clear();
@@ -177,6 +183,8 @@ impl<R: Records> NodeState<R> {
                 row.update(&mut self.project_restores, group);
             } else if let Some((service, row)) = change.row(&HOLDS) {
                 row.update(&mut self.holds, service.object());
+            } else if let Some((replica, row)) = change.row(&REPLICA_FILES) {
+                self.note_written_files(replica, &row);
             } else {
                 self.cluster.apply(change);
             }

@@ -7,13 +7,28 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use jiff::Timestamp;
 use smr_keyspace::{Change, REPLICA_FILES, Row, SEEDED_FILES};
-use smr_model::{EngineSpec, EngineState, FileSync, Kind, ReplicaKey, SyncReport};
+use smr_model::{EngineSpec, EngineState, FileRecord, FileSync, Kind, ReplicaKey, SyncReport};
 use smr_reconcile::RenderedTarget;
 
-use crate::{Command, Controller, Records, controller::event};
+use crate::{Command, Controller, Records, controller::event, node_state::NodeState};
 
 fn has_synced_files(spec: &EngineSpec) -> bool {
     spec.seeds.iter().any(|seed| seed.is_synced) || !spec.lasting_paths.is_empty()
+}
+
+impl<R: Records> NodeState<R> {
+    /// Notes whether a replica has written to its single files. Returns whether that is news.
+    pub(crate) fn note_written_files(
+        &mut self,
+        replica: ReplicaKey,
+        row: &Row<FileRecord>,
+    ) -> bool {
+        match row {
+            Row::Present(record) if record.has_writes => self.with_written_files.insert(replica),
+            Row::Present(_) | Row::Deleted => self.with_written_files.remove(&replica),
+            Row::Unreadable(_) => false,
+        }
+    }
 }
 
 impl<R: Records> Controller<R> {
@@ -31,7 +46,13 @@ impl<R: Records> Controller<R> {
     /// change is that of a record of files.
     pub(crate) fn file_record_changed(&mut self, change: Change<'_>) -> bool {
         let row = match (change.row(&SEEDED_FILES), change.row(&REPLICA_FILES)) {
-            (Some((_, row)), _) | (_, Some((_, row))) => row,
+            (Some((_, row)), _) => row,
+            (_, Some((replica, row))) => {
+                if self.state.note_written_files(replica.clone(), &row) {
+                    self.dirty.insert(replica);
+                }
+                row
+            }
             (None, None) => return false,
         };
 

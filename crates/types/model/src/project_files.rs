@@ -29,6 +29,9 @@ pub struct FileRecord {
     /// because a digest reveals a weak password. Empty until that node has written them.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub sealed: String,
+    /// Whether a replica has written to its copies of single files, which two containers would fork.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_writes: bool,
     /// The services that have the files, as `GROUP/NAME`.
     pub services: BTreeSet<String>,
     /// The paths at which they have another version than the project.

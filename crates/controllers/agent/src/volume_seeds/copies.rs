@@ -4,6 +4,7 @@
 //! mounts its configuration without `:ro`, so a changed copy is saved in the keyspace instead: when its
 //! container is replaced, and periodically, for a node that is lost.
 
+mod outgrown;
 mod snapshots;
 
 use std::{
@@ -19,6 +20,7 @@ use smr_engine::{Container, ContainerEngine, Role, VolumeFile};
 use smr_keyspace::{ASSIGNMENTS, OBJECTS, REPLICA_FILES};
 use smr_model::{ContainerFile, EngineSpec, EngineState, FileSide, ReplicaKey, SyncReport};
 
+use self::outgrown::Outgrown;
 pub(crate) use self::snapshots::WrittenFiles;
 use super::{
     Error, Replica, VolumeSeeds,
@@ -45,10 +47,29 @@ struct FileCopy {
     written: Option<ContainerFile>,
     /// The last container that had `written`. In another one, a shipped version says nothing about it.
     holder: String,
+    /// The digest of `written` when a new container last got it.
+    passed_on: String,
+    /// Where its content is instead, once that is too large for `written`.
+    outgrown: Option<Outgrown>,
     /// The spec hashes of the last containers with this copy. Others may have a file of their image there.
     specs: Vec<String>,
     /// When a restore replaced it. An older container on a node that returns must not undo that.
     restored_at: Option<Timestamp>,
+}
+
+impl FileCopy {
+    fn has_data(&self) -> bool {
+        self.written.is_some() || self.outgrown.is_some()
+    }
+}
+
+/// What the keyspace cannot hold after a save.
+#[derive(Default)]
+struct Unsaved {
+    /// The paths that are too large.
+    too_large: Vec<String>,
+    /// What another container has written at the same time.
+    displaced: Vec<ContainerFile>,
 }
 
 fn lasting_files(spec: &EngineSpec) -> impl Iterator<Item = &ContainerFile> {
@@ -64,7 +85,7 @@ fn read(control: &Control, replica: &ReplicaKey) -> Result<Record<Copies>, Error
 
 /// Notes the versions of a release, and returns the paths that are in conflict.
 fn ship(copies: &mut Copies, spec: &EngineSpec) -> BTreeSet<String> {
-    copies.retain(|path, copy| copy.written.is_some() || spec.lasting_paths.contains(path));
+    copies.retain(|path, copy| copy.has_data() || spec.lasting_paths.contains(path));
 
     let mut conflicts = BTreeSet::new();
     for file in lasting_files(spec) {
@@ -80,31 +101,53 @@ fn ship(copies: &mut Copies, spec: &EngineSpec) -> BTreeSet<String> {
     conflicts
 }
 
-/// Notes what was `found` in the container `id`, and returns the paths that are too large for that.
-fn note_writes(copies: &mut Copies, id: &str, found: &BTreeMap<String, VolumeFile>) -> Vec<String> {
-    let (mut size, mut too_large) = (0, Vec::new());
+/// Notes what was `found` in the container `id`.
+fn note_writes(copies: &mut Copies, id: &str, found: &BTreeMap<String, VolumeFile>) -> Unsaved {
+    let (mut size, mut unsaved) = (0, Unsaved::default());
     for (path, copy) in copies {
         let bytes = match found.get(path) {
-            Some(VolumeFile::Text(bytes)) if copy.shipped.has(bytes) => {
-                let is_reverted = copy.holder == id;
-                copy.written.take_if(|_| is_reverted);
-                continue;
+            Some(VolumeFile::Text(bytes))
+                if copy.shipped.has(bytes) || size + bytes.len() <= MAX_SAVED_BYTES =>
+            {
+                bytes
             }
-            Some(VolumeFile::Text(bytes)) if size + bytes.len() <= MAX_SAVED_BYTES => bytes,
             Some(_) => {
-                too_large.push(path.clone());
+                unsaved.too_large.push(path.clone());
                 continue;
             }
             None => continue,
         };
+        copy.outgrown.take_if(|it| !it.is_left_behind);
+        let is_holder = copy.holder == id;
+        if copy.shipped.has(bytes) {
+            copy.written.take_if(|_| is_holder);
+            continue;
+        }
+
         size += bytes.len();
-        copy.written = Some(ContainerFile::default().with_bytes(bytes));
+        let before = copy.written.replace(ContainerFile::default().with_bytes(bytes));
+        let was_unseen =
+            |it: &ContainerFile| *it.bytes() != **bytes && digest_of(it) != copy.passed_on;
+        if let Some(before) = before.filter(|it| !is_holder && was_unseen(it)) {
+            unsaved.displaced.push(ContainerFile { path: relative(path).to_owned(), ..before });
+        }
         id.clone_into(&mut copy.holder);
     }
-    too_large
+    unsaved
 }
 
 impl Replica<'_> {
+    async fn store(
+        &self,
+        record: &mut Record<Copies>,
+        copies: &Copies,
+        differences: Option<BTreeSet<String>>,
+    ) -> Result<(), Error> {
+        // The row is stored whenever this changes, because it follows from the content.
+        record.row.has_writes = copies.values().any(FileCopy::has_data);
+        record.store(self.control, self.key, copies, differences).await
+    }
+
     /// Reads the copies that a container was created with, except those that a restore has replaced.
     async fn read_copies(
         &self,
@@ -136,17 +179,22 @@ impl Replica<'_> {
         };
         let Some(mut copies) = record.content.clone() else { return Ok(Some(record)) };
         let Some(container) = self.engine.inspect(id).await? else { return Ok(Some(record)) };
-        match self.read_copies(&container, &copies).await {
-            Ok(found) => {
-                for path in note_writes(&mut copies, id, &found) {
-                    tracing::warn!(replica = %self.key, %path, "a mounted file is too large to save; mount its directory");
-                }
-            }
-            Err(error) => self.log(&*error),
+        let found = self.read_copies(&container, &copies).await;
+        let found = found.inspect_err(|error| self.log(&**error)).unwrap_or_default();
+        let Unsaved { too_large, displaced } = note_writes(&mut copies, id, &found);
+
+        if !displaced.is_empty() {
+            self.keep(&self.key.generated_name(), &container.image_id, displaced).await?;
         }
+        // A large file is copied only once it is noticed, and for a successor.
+        let is_ending = matches!(container.state, EngineState::Exited | EngineState::Dead)
+            || container.name.ends_with(smr_reconcile::PREVIOUS_SUFFIX);
+        let is_due = |path: &String| is_ending || copies[path].outgrown.is_none();
+        let due: Vec<String> = too_large.into_iter().filter(is_due).collect();
+        self.keep_outgrown(&container, &due, &mut copies).await?;
 
         if record.content.as_ref() != Some(&copies) {
-            record.store(self.control, self.key, &copies, None).await?;
+            self.store(&mut record, &copies, None).await?;
         }
         Ok(Some(record))
     }
@@ -166,13 +214,17 @@ impl Replica<'_> {
 
         let mut copies = record.content.clone().unwrap_or_default();
         ship(&mut copies, spec);
+        self.leave_outgrown_behind(&mut copies);
         for file in spec.files.iter_mut().filter(|it| spec.lasting_paths.contains(&it.path)) {
-            if let Some(written) = copies.get(&file.path).and_then(|copy| copy.written.as_ref()) {
+            if let Some(FileCopy { written: Some(written), passed_on, .. }) =
+                copies.get_mut(&file.path)
+            {
                 *file = file.with_bytes(&written.bytes());
+                *passed_on = digest_of(written);
             }
         }
 
-        if let Err(error) = record.store(self.control, self.key, &copies, None).await {
+        if let Err(error) = self.store(&mut record, &copies, None).await {
             self.log(&*error);
         }
         Ok(())
@@ -195,7 +247,7 @@ impl Replica<'_> {
             }
         }
 
-        if let Err(error) = record.store(self.control, self.key, &copies, None).await {
+        if let Err(error) = self.store(&mut record, &copies, None).await {
             self.log(&*error);
         }
         Ok(())
@@ -244,8 +296,23 @@ impl Replica<'_> {
         let conflicts = ship(&mut copies, spec);
         let conflicts: Vec<&str> = conflicts.iter().map(|path| relative(path)).collect();
         report.conflicts.extend(self.describe_conflict(&conflicts, "its container"));
-        let differences = conflicts.into_iter().map(str::to_owned).collect();
-        if let Err(error) = record.store(self.control, self.key, &copies, Some(differences)).await {
+        let mut differences: BTreeSet<String> = conflicts.into_iter().map(str::to_owned).collect();
+
+        for (path, copy) in &mut copies {
+            let is_accepted = record.row.decisions.contains_key(relative(path));
+            copy.outgrown.take_if(|it| it.is_left_behind && is_accepted);
+            match &copy.outgrown {
+                Some(outgrown) if outgrown.is_left_behind => {
+                    report.conflicts.push(self.describe_left_behind(path, outgrown));
+                    differences.insert(relative(path).to_owned());
+                }
+                Some(_) => report.warnings.push(format!(
+                    "`{path}` has grown above 1 MiB, so it stays on this node and is in no backup; mount its directory"
+                )),
+                None => {}
+            }
+        }
+        if let Err(error) = self.store(&mut record, &copies, Some(differences)).await {
             self.log(&*error);
         }
         Ok(())
@@ -266,7 +333,7 @@ impl VolumeSeeds {
         let _turn = self.sync_lock.lock().await;
         let Some(record) = replica.save_copies(id).await? else { return Ok(()) };
 
-        let has_data = record.content.iter().flatten().any(|(_, copy)| copy.written.is_some());
+        let has_data = record.content.iter().flatten().any(|(_, copy)| copy.has_data());
         let is_removed = !replica.control.has_row(&OBJECTS.key(replica.key.object()))?;
         if is_removed
             && !has_data
@@ -299,5 +366,28 @@ impl VolumeSeeds {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_successor_never_had_is_handed_over_when_it_writes() {
+        let mut copies = Copies::from([("/a".to_owned(), FileCopy::default())]);
+        let save = |copies: &mut Copies, id, text: &str| {
+            let found = BTreeMap::from([("/a".to_owned(), VolumeFile::Text(text.into()))]);
+            let displaced = note_writes(copies, id, &found).displaced;
+            displaced.iter().map(|it| it.bytes().into_owned()).collect::<Vec<_>>().concat()
+        };
+
+        assert_eq!(save(&mut copies, "old", "one"), b"");
+        copies.get_mut("/a").unwrap().passed_on = digest(b"one");
+        assert_eq!(save(&mut copies.clone(), "new", "one, two"), b"");
+
+        assert_eq!(save(&mut copies, "old", "one, late"), b"");
+        assert_eq!(save(&mut copies, "new", "one, two"), b"one, late");
+        assert_eq!(save(&mut copies, "new", "one, two, three"), b"");
     }
 }

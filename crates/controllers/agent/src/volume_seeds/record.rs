@@ -49,6 +49,7 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Record<T> {
                 differences,
                 services: new.services,
                 sealed: new.sealed,
+                has_writes: new.has_writes,
                 ..Default::default()
             };
         }

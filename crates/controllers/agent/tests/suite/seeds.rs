@@ -102,6 +102,27 @@ async fn what_a_container_writes_to_a_mounted_file_passes_to_the_next_one() {
 }
 
 #[tokio::test]
+async fn a_mounted_file_that_has_outgrown_the_keyspace_passes_to_the_next_container_too() {
+    let node = Node::start().await;
+    let file = "resources: [{group: shop, name: pages, key: a, mountPoint: /a, keepChanges: true}]";
+    node.apply(&pages("a: one")).await;
+    node.apply(&containers("web", "1", 1, file)).await;
+    until_conflicts(&node, 0).await;
+    let (first, large) = (node.id("shop-web-1"), "x".repeat(2 << 20));
+    node.engine.write_to_container(&first, "/a", &large);
+
+    node.apply(&containers("web", "2", 1, file)).await;
+    let replaced = node.engine.until(|it| {
+        it.container(&first).is_none()
+            && it.container("shop-web-1").is_some_and(|it| it.is_running())
+    });
+    tokio::time::timeout(DEADLINE, replaced).await.unwrap();
+
+    let found = node.engine.container_files(&node.id("shop-web-1"), &["/a".to_owned()]).await;
+    assert_eq!(found.unwrap()["/a"], VolumeFile::Text(large.into_bytes()));
+}
+
+#[tokio::test]
 async fn a_seed_that_changes_before_the_first_successful_start_reaches_the_volume() {
     let dir = tempfile::TempDir::new().unwrap();
     let mut node = Node::without_agent().await;

@@ -127,6 +127,29 @@ impl DockerEngine {
         Ok(())
     }
 
+    /// Streams a path of one container over a path with the same last name in another.
+    pub(super) async fn copy_between(
+        &self,
+        context: &OperationContext,
+        (source, from): (&str, &str),
+        (target, to): (&str, &str),
+    ) -> Result<(), Error> {
+        let limit = self.copy_limit(MAX_LARGE_BYTES);
+        let _copying = COPYING.read().await;
+        let api = self.connection.api().await?;
+
+        let download = DownloadFromContainerOptionsBuilder::new().path(from).build();
+        let archive = api.docker.download_from_container(source, Some(download));
+        let body = body_try_stream(archive.map_err(io::Error::other));
+        let directory = to.rfind('/').map_or("/", |end| &to[..=end]);
+        let upload = UploadToContainerOptionsBuilder::new().path(directory).build();
+
+        match timeout(limit, api.docker.upload_to_container(target, Some(upload), body)).await {
+            Ok(done) => done.map_err(|error| self.classify(context, error)),
+            Err(_) => Err(context.timeout(limit)),
+        }
+    }
+
     /// Returns the digest and the size of a path in a container, if that may be a project's file.
     pub(super) async fn hash_file(
         &self,

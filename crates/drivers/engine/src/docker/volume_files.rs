@@ -21,7 +21,7 @@ use super::{
 use crate::{
     error::Error,
     reference::is_name,
-    types::{VolumeFile, must_be_listed},
+    types::{FileTransfer, VolumeFile, must_be_listed},
 };
 
 /// Larger files are not read.
@@ -76,6 +76,35 @@ impl DockerEngine {
             found.extend(self.read_file(&context, id, path).await?.map(|it| (path.clone(), it)));
         }
         Ok(found)
+    }
+
+    pub(super) async fn save_to_volume(&self, transfer: &FileTransfer<'_>) -> Result<(), Error> {
+        let FileTransfer { container, path, volume, image, .. } = *transfer;
+        // An upload needs its directory, which an empty file brings along.
+        let empty = ContainerFile { path: transfer.path_in_volume(), ..ContainerFile::default() };
+        self.write_volume_files(volume, image, std::slice::from_ref(&empty)).await?;
+
+        let context = OperationContext::volume("write files to", volume);
+        let helper = self.open_files(&context, volume, image).await?;
+        let to = helper_path(&empty.path);
+        let copied = self.copy_between(&context, (container, path), (&helper, &to)).await;
+        self.remove_helper(&helper).await;
+        copied
+    }
+
+    pub(super) async fn load_from_volume(&self, transfer: &FileTransfer<'_>) -> Result<(), Error> {
+        let FileTransfer { container, path, volume, image, .. } = *transfer;
+        let context = OperationContext::volume("read files from", volume);
+        let helper = self.open_files(&context, volume, image).await?;
+
+        let from = helper_path(&transfer.path_in_volume());
+        let copy = async {
+            self.read_file(&context, &helper, &from).await?.ok_or_else(|| context.not_found())?;
+            self.copy_between(&context, (&helper, &from), (container, path)).await
+        };
+        let copied = copy.await;
+        self.remove_helper(&helper).await;
+        copied
     }
 
     pub(super) async fn read_volume_files(

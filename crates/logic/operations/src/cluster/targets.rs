@@ -54,12 +54,16 @@ impl Plan<'_> {
             let there = || copies.iter().filter(|stored| stored.node == node);
             let base = there().find(|stored| stored.first == *placed.first());
             let is_standby = base.map(|stored| stored.copy.state == CopyState::Standby);
+            // A first copy is not atomic, and would end the standby of a service that has joined the set.
+            let ends_standby = base.is_none()
+                && there()
+                    .any(|it| it.copy.state == CopyState::Standby && placed.set.has(&it.first));
             let replicas = cluster.workloads.iter().flat_map(|it| &it.replicas);
             let load = replicas.filter(|replica| replica.node == Some(node)).count()
                 + there().filter(|stored| stored.copy.state.receives()).count();
             let (members, gathered) = shares.get(&node).copied().unwrap_or_default();
             let is_foreign = architecture(node) != architecture(placed.node);
-            (is_foreign, Reverse(is_standby), members, Reverse(gathered), load, node)
+            (is_foreign, Reverse(is_standby), ends_standby, members, Reverse(gathered), load, node)
         });
         Ok(nodes)
     }

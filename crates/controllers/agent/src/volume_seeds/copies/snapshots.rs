@@ -59,6 +59,7 @@ impl WrittenFiles {
             replaced.get_or_insert_default().extend(later);
             copy.settled.clone_from(&saved.settled);
             copy.holder.clear();
+            copy.outgrown = None;
             copy.restored_at = Some(now);
         }
         replaced
@@ -85,7 +86,7 @@ impl Replica<'_> {
         }
         for container in self.main_containers().await? {
             let found = self.read_copies(&container, copies).await?;
-            too_large = note_writes(copies, &container.id, &found);
+            too_large = note_writes(copies, &container.id, &found).too_large;
         }
         Ok(too_large)
     }
@@ -107,9 +108,11 @@ impl VolumeSeeds {
         image: &str,
     ) -> Result<(), Error> {
         let _turn = self.sync_lock.lock().await;
+        for container in replica.main_containers().await? {
+            replica.save_copies(&container.id).await?;
+        }
         let mut record = read(replica.control, replica.key)?;
         let mut copies = record.content.clone().unwrap_or_default();
-        replica.catch_up(&mut copies).await?;
         let Some(replaced) = saved.put_into(&mut copies, Timestamp::now()) else { return Ok(()) };
 
         if !replaced.is_empty() {
@@ -122,7 +125,7 @@ impl VolumeSeeds {
                 replica.engine.remove(&container.id).await?;
             }
         }
-        record.store(replica.control, replica.key, &copies, None).await
+        replica.store(&mut record, &copies, None).await
     }
 }
 

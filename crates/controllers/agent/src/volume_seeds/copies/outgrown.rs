@@ -1,0 +1,107 @@
+//! A copy that a service has made too large for the keyspace stays on its node, in the replica's volume
+//! of kept files. The next container there gets it. One on another node cannot, which is a conflict.
+
+use serde::{Deserialize, Serialize};
+use smr_engine::{Container, FileTransfer};
+use smr_keyspace::{ASSIGNMENTS, MEMBERS};
+use smr_model::{ContainerFile, EngineSpec, KEPT_SUFFIX};
+
+use super::{Copies, Error, Replica, lasting_files, read, relative};
+use crate::volume_seeds::kept_directory;
+
+/// Where the last content of a copy is.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Outgrown {
+    node: u64,
+    /// Its directory in the volume.
+    directory: String,
+    /// Whether the replica has gone on without it.
+    pub(super) is_left_behind: bool,
+}
+
+impl Replica<'_> {
+    fn kept_volume(&self) -> String {
+        format!("{}{KEPT_SUFFIX}", self.key.generated_name())
+    }
+
+    /// Saves these copies of a container in the volume.
+    pub(super) async fn keep_outgrown(
+        &self,
+        container: &Container,
+        paths: &[String],
+        copies: &mut Copies,
+    ) -> Result<(), Error> {
+        let (node, volume) = (self.control.node_id(), self.kept_volume());
+        let assigned = self.control.row(&ASSIGNMENTS.key(self.key))?.and_then(|it| it.node);
+        let is_left_behind = assigned.is_some_and(|it| it != node);
+
+        for (path, copy) in copies.iter_mut().filter(|(path, _)| paths.contains(path)) {
+            // Each container continues the file of the one before, so one directory serves them all.
+            let continued =
+                copy.outgrown.as_ref().filter(|it| it.node == node && !it.is_left_behind);
+            let directory = continued.map_or_else(kept_directory, |it| it.directory.clone());
+
+            let transfer = FileTransfer {
+                container: &container.id,
+                path,
+                volume: &volume,
+                directory: &directory,
+                image: &container.image_id,
+            };
+            self.engine.save_file(&transfer).await?;
+            copy.outgrown = Some(Outgrown { node, directory, is_left_behind });
+        }
+        Ok(())
+    }
+
+    /// Notes which copies a container on this node cannot get.
+    pub(super) fn leave_outgrown_behind(&self, copies: &mut Copies) {
+        for outgrown in copies.values_mut().filter_map(|copy| copy.outgrown.as_mut()) {
+            outgrown.is_left_behind |= outgrown.node != self.control.node_id();
+        }
+    }
+
+    /// Gives a new container the copies that are in the volume. It must not start if that fails.
+    pub(crate) async fn pass_on_outgrown(&self, spec: &EngineSpec, id: &str) -> Result<(), Error> {
+        if lasting_files(spec).next().is_none() {
+            return Ok(());
+        }
+        let copies = read(self.control, self.key)?.content.unwrap_or_default();
+        let volume = self.kept_volume();
+
+        for ContainerFile { path, .. } in lasting_files(spec) {
+            let outgrown = copies.get(path).and_then(|copy| copy.outgrown.as_ref());
+            let is_here = |it: &&Outgrown| it.node == self.control.node_id() && !it.is_left_behind;
+            let Some(Outgrown { directory, .. }) = outgrown.filter(is_here) else { continue };
+
+            let transfer = FileTransfer {
+                container: id,
+                path,
+                volume: &volume,
+                directory,
+                image: &spec.image,
+            };
+            match self.engine.load_file(&transfer).await {
+                // Only a user deletes it, and the replica could never start again.
+                Err(error @ smr_engine::Error::NotFound { .. }) => self.log(&error),
+                loaded => loaded?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes a copy that was left behind, until a user has accepted that.
+    pub(super) fn describe_left_behind(&self, path: &str, outgrown: &Outgrown) -> String {
+        let node = self.control.row(&MEMBERS.key(outgrown.node)).ok().flatten();
+        format!(
+            "`{}` runs with an earlier `{path}`: the file had grown above 1 MiB, and is `{}{path}` in the volume `{}` on {}; \
+             mount its directory and copy it there, or go on without it with `smrctl volume resolve {} {} --use service`",
+            self.service(),
+            outgrown.directory,
+            self.kept_volume(),
+            node.map_or_else(|| format!("node {}", outgrown.node), |it| it.name),
+            self.service(),
+            smr_model::shell_word(relative(path)),
+        )
+    }
+}
