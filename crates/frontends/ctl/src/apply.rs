@@ -52,7 +52,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     let builds = input.body.builds();
     let large_images = input.body.large_images();
     if !large_images.is_empty() {
-        crate::nodes::require_feature(&client, Feature::SafeDefaults, "largeData").await?;
+        crate::features::require_feature(&client, Feature::SafeDefaults, "largeData").await?;
     }
     let large_images = if args.dry_run { Vec::new() } else { large_images };
     if args.take_over {

@@ -15,7 +15,8 @@ use smr_pack::read_text;
 use smr_wire::{ApiError, ApplyQuery, ApplyResponse, Code, FieldChange, Object};
 
 use super::{
-    DONE, Outcome, apply::change_line, inspect::fetch, names::resolve_key, nodes::require_feature,
+    DONE, Outcome, apply::change_line, features::require_feature, inspect::fetch,
+    names::resolve_key,
 };
 
 /// Opens the definition as YAML, applies the edited text and prints the new definition.

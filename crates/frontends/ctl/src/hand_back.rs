@@ -24,7 +24,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     for line in &plan {
         settings.printer.note(line);
     }
-    take_over::confirm(
+    crate::question::confirm(
         settings,
         args.yes,
         "Remove these services from the cluster, and create them in Swarm?",

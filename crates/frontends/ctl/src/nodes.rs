@@ -20,8 +20,8 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Availability, Feature, NodeFeatures, NodeRole};
-use smr_wire::{ApiError, Code, NodePatch, NodeView};
+use smr_model::{Availability, NodeRole};
+use smr_wire::{NodePatch, NodeView};
 
 use super::{DONE, Outcome, with_progress_note};
 pub use evacuation::Evacuation;
@@ -197,7 +197,7 @@ async fn confirm_waiting_replicas(
         "`smrctl volume move`, `failover` or `restore` brings the data to another node; `smrctl volume forget` \
          starts a replica without it",
     );
-    crate::take_over::confirm(settings, args.yes, "Remove the node?")
+    crate::question::confirm(settings, args.yes, "Remove the node?")
 }
 
 async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
@@ -229,22 +229,6 @@ async fn remove(settings: &Settings, args: &NodeRmArgs) -> Outcome {
         ),
     });
     Ok(DONE)
-}
-
-/// Fails if a node lacks the feature that `what` needs, and would ignore a part of the request.
-pub(crate) async fn require_feature(
-    client: &Client,
-    feature: Feature,
-    what: &str,
-) -> Result<(), Error> {
-    let nodes = client.nodes().await?.items;
-    let mut started = nodes.iter().map(|it| &it.status).filter(|it| !it.version.is_empty());
-    let Some(older) = started.find(|it| !NodeFeatures::from(*it).has(feature)) else {
-        return Ok(());
-    };
-
-    let message = format!("node `{}` is too old for `{what}`", older.name);
-    Err(ApiError::new(Code::Conflict, message).hint("run `smrctl upgrade`").into())
 }
 
 #[cfg(test)]

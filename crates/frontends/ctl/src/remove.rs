@@ -85,7 +85,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         // A node of 0.6 deletes every volume that it is sent.
         if !args.volumes && defined_keys.iter().any(|key| key.kind == Kind::Volume) {
             let what = "remove FILE without --volumes";
-            crate::nodes::require_feature(&client, Feature::SafeDefaults, what).await?;
+            crate::features::require_feature(&client, Feature::SafeDefaults, what).await?;
         }
         let options = DeleteQuery { origin, ..options.clone() };
         responses.push(remove_definitions(settings, &client, &args, pieces, &options).await?);

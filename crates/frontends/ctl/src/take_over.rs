@@ -1,11 +1,8 @@
-//! What the commands share that move services into the cluster and out of it: the plan, the question and the progress.
+//! What the commands share that move services into the cluster and out of it: the plan and the progress.
 
-use std::{collections::BTreeSet, io::IsTerminal as _, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
-use smr_cli_runtime::{
-    error::Error,
-    settings::{Settings, stderr_is_terminal},
-};
+use smr_cli_runtime::{error::Error, settings::Settings};
 use smr_client::Client;
 use smr_model::{Creator, Kind};
 use smr_wire::{ApiError, Code, NodeNeighbours, ReplicaQuery, TakeOverPhase, TakeOverView};
@@ -13,18 +10,6 @@ use smr_wire::{ApiError, Code, NodeNeighbours, ReplicaQuery, TakeOverPhase, Take
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the node may stay away, as for a reboot, before this client gives up.
 const MAX_SILENCE: Duration = Duration::from_mins(2);
-
-/// Asks on a terminal, unless `--yes` was given.
-pub(crate) fn confirm(
-    settings: &Settings,
-    is_confirmed: bool,
-    question: &str,
-) -> Result<(), Error> {
-    if is_confirmed || !std::io::stdin().is_terminal() || !stderr_is_terminal() {
-        return Ok(());
-    }
-    smr_cli_runtime::prompt::confirm(settings.printer, question)
-}
 
 /// Prints the phases of a take-over until it has ended, and fails unless that is as `wanted`.
 pub(crate) async fn follow(

@@ -17,7 +17,7 @@ use smr_cli_runtime::{
 use smr_model::Feature;
 use smr_wire::{Secret, VariableAssignment, VariablesPatch};
 
-use crate::{DONE, Outcome, nodes::require_feature, source};
+use crate::{DONE, Outcome, features::require_feature, source};
 
 /// These select the project and its files, so they are read before its stored variables are known.
 const READ_EARLIER: [&str; 3] = ["COMPOSE_PROJECT_NAME", "COMPOSE_FILE", "COMPOSE_PATH_SEPARATOR"];

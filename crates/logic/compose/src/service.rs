@@ -175,6 +175,10 @@ impl Read for Service {
 }
 
 impl Service {
+    pub(crate) fn drops_capabilities(&self) -> bool {
+        self.cap_drop.is_some()
+    }
+
     /// Returns a copy that runs as the user of its image, and drops no capability.
     pub(crate) fn without_user_limits(&self) -> Self {
         Self { user: None, cap_drop: None, ..self.clone() }

@@ -6,7 +6,7 @@
 
 use NamePlace::{File, Network, Node, Service, TopLevel, Volume};
 
-use crate::{route_label::misplaced_guard, suggest::nearest};
+use crate::{spelling::is_meant_as_guard, suggest::nearest};
 
 /// Where a name can stand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +95,17 @@ pub fn unread_label(label: &str, place: NamePlace) -> Option<String> {
         let mistake = label_mistake(label, place)?;
         Some(format!("{mistake}; {RENAME_LABEL}"))
     })
+}
+
+/// Returns an error message if a label looks like the guard of a route, which it cannot be.
+fn misplaced_guard(label: &str) -> Option<String> {
+    let rest = label.strip_prefix("io.smr.")?;
+    let is_near = rest.starts_with("route")
+        || matches!(
+            &*rest.split('.').next()?.to_ascii_lowercase(),
+            "allow" | "auth" | "forwardauth"
+        );
+    (is_near && is_meant_as_guard("Route", rest)).then(|| format!("the label `{label}` would protect nothing; put it into the route, as in `io.smr.routes={{host: HOST, allow: [RANGE]}}`"))
 }
 
 /// The way to keep a label that [`label_mistake`] refuses.

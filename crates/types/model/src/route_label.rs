@@ -8,7 +8,6 @@ use crate::{
     annotations::DOCKER_REQUEST,
     parser::{Purpose, parse_for},
     spec::Route,
-    spelling::is_meant_as_guard,
 };
 
 /// The label of a service or container that lists its routes, separated by commas. Each is written
@@ -17,17 +16,6 @@ pub const ROUTES_LABEL: &str = "io.smr.routes";
 
 /// Maximum length of the label's value.
 const MAX_LEN: usize = 16 << 10;
-
-/// Returns an error message if a label looks like the guard of a route, which it cannot be.
-pub(crate) fn misplaced_guard(label: &str) -> Option<String> {
-    let rest = label.strip_prefix("io.smr.")?;
-    let is_near = rest.starts_with("route")
-        || matches!(
-            &*rest.split('.').next()?.to_ascii_lowercase(),
-            "allow" | "auth" | "forwardauth"
-        );
-    (is_near && is_meant_as_guard("Route", rest)).then(|| format!("the label `{label}` would protect nothing; put it into the route, as in `{ROUTES_LABEL}={{host: HOST, allow: [RANGE]}}`"))
-}
 
 /// Writes the routes of a service into its label. Docker's clients can change only what they see there.
 pub fn show_routes_in_label(definition: &mut Definition) {

@@ -268,23 +268,22 @@ async fn a_step_waits_for_a_running_one_that_has_left_the_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn steps_keep_their_order_while_the_service_that_they_follow_moves() {
     let project = Project::on_nodes(2).await;
-    let file = |node: u64, first, second| {
+    let file = |node: u64, worker: String, second| {
         let rules = format!("strategy: spread, constraints: [node.id=={node}]");
         let follows =
             format!("restart: never, placement: {{{rules}, affinity: [containers/g/web]}}");
-        (with_step("worker", first, "")
-            + &with_step("web", second, &format!("placement: {{{rules}}},")))
+        (worker + &with_step("web", second, &format!("placement: {{{rules}}},")))
             .replace("restart: never", &follows)
     };
-    project.ship(&file(1, "1", "1"), ReleaseState::Ready).await;
+    project.ship(&file(1, service("worker", "1", ""), "1"), ReleaseState::Ready).await;
 
-    // The first step gets a node only once `web` has moved, whose own step comes second.
-    apply(&project.it.control, &file(2, "slow", "2")).await;
+    // The new, first step gets a node only once `web` has moved, whose own step comes second.
+    apply(&project.it.control, &file(2, with_step("worker", "slow", ""), "2")).await;
     project.wait_for_entry("+worker-pre-1:slow", 1).await;
     assert!(project.release().gates.contains_key("web-pre-1"));
 
     let step = ReplicaKey::new("g", "worker-pre-1", 1);
-    report(&project.it.control, &step, 2, 2, ReplicaState::Completed).await;
+    report(&project.it.control, &step, 2, 1, ReplicaState::Completed).await;
     project.wait_for_entry("+web-pre-1:2", 1).await;
 }
 

@@ -42,7 +42,7 @@ pub(super) async fn run(
     }
 
     preview.plan.iter().for_each(|line| settings.printer.note(line));
-    take_over::confirm(
+    crate::question::confirm(
         settings,
         args.yes,
         "Stop these containers, and start the project in the cluster?",

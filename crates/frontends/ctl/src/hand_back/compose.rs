@@ -15,7 +15,7 @@ use smr_wire::{ApiError, Code, DeleteQuery, ObjectQuery, ProjectView, ReplicaQue
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::docker_compose::{DockerCompose, OVERRIDE_FILES};
-use crate::{DONE, Outcome, host_engine::HostEngine, source::ReadOptions, take_over, waiting};
+use crate::{DONE, Outcome, host_engine::HostEngine, source::ReadOptions, waiting};
 
 /// The fields of a service that Compose has nothing for, and what to call them.
 const ENDING: [(&str, &str); 5] = [
@@ -69,7 +69,7 @@ pub(super) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         return Ok(DONE);
     }
     plan.lines.iter().for_each(|line| settings.printer.note(line));
-    take_over::confirm(
+    crate::question::confirm(
         settings,
         args.yes,
         "Remove the project from the cluster, and start it with Compose?",

@@ -99,7 +99,7 @@ pub(super) async fn run(
         return settings.printer.lines(lines).map(|()| DONE);
     }
     lines.for_each(|line| settings.printer.note(line));
-    take_over::confirm(
+    crate::question::confirm(
         settings,
         args.yes,
         "Remove these services from Swarm, and start them in the cluster?",

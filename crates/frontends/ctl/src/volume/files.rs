@@ -15,7 +15,7 @@ use smr_model::{Feature, FileSide, FileSync, Kind, ObjectKey, ReplicaState, Repl
 use smr_wire::{ApiError, ApplyResponse, Code, FileResolve, ReplicaQuery, endpoints};
 use tokio::time::Instant;
 
-use crate::{DONE, Outcome, job::POLL_INTERVAL, names, nodes::require_feature, replica_name};
+use crate::{DONE, Outcome, features::require_feature, job::POLL_INTERVAL, names, replica_name};
 
 pub(super) async fn resolve(settings: &Settings, args: VolumeResolveArgs) -> Outcome {
     let (group, name) = replica_name(settings, &names::resolve(settings, &args.service).await?)?;

@@ -19,7 +19,7 @@ use smr_wire::{
 };
 
 use super::backups::{confirm, note_other_image, request, snapshots, wait_until_ready};
-use crate::{DONE, Outcome, job::refusal, nodes::require_feature, operation};
+use crate::{DONE, Outcome, features::require_feature, job::refusal, operation};
 
 /// A project, and its replicas.
 pub(crate) struct Project<'a> {

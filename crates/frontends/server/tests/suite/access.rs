@@ -101,6 +101,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("DELETE", "/api/v1/alerts/receivers/ops", "admin"),
     ("GET", "/api/v1/explain/g/web", READ),
     ("POST", "/api/v1/plan", CHANGE),
+    ("POST", "/api/v1/files/g/web", CHANGE),
     ("GET", "/api/v1/volumes", READ),
     ("POST", "/api/v1/volumes", CHANGE),
     ("DELETE", "/api/v1/volumes/g/g-web-1", CHANGE),

@@ -74,7 +74,7 @@ impl Converter<'_> {
 
         let (executable, private) = self.special_files(&path.path);
         // Without capabilities, root cannot write to what others own. A rootless engine has no larger ids.
-        let is_capable = self.project.services.get(name).is_some_and(|it| it.cap_drop.is_none());
+        let is_capable = self.project.services.get(name).is_some_and(|it| !it.drops_capabilities());
         let owner = self.files.owner(&path.path);
         let owner = owner.filter(|(user, group)| is_capable && *user.max(group) <= 0xffff);
 
