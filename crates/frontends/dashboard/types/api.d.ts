@@ -47,6 +47,7 @@ declare namespace Api {
     revision: number;
     stale?: boolean;
     unnotified?: string | null;
+    unreleasedVariables?: Array<string>;
   }
   interface AlertReceiver {
     error?: string | null;
@@ -75,13 +76,16 @@ declare namespace Api {
   }
   type ApplyAction = "created" | "updated" | "unchanged";
   interface ApplyResponse {
+    confirmation?: string;
     displaced?: Array<ObjectKey>;
     followers?: Array<ApplyResult>;
     left?: Array<ObjectKey>;
+    losses?: Array<Loss>;
     releases?: Array<AppliedRelease>;
     removed?: Array<ObjectKey>;
     results: Array<ApplyResult>;
     revision: number;
+    services?: Array<ChangedService>;
     warnings?: Array<Warning>;
   }
   interface ApplyResult {
@@ -178,6 +182,12 @@ declare namespace Api {
     request?: string;
   }
   type CertificateSource = "acme" | "internal" | "certkey";
+  type ChangeOp = "add" | "remove" | "replace";
+  type ChangeSubject = "service" | "image" | "variable" | "file" | "replicas" | "route" | "guard" | "port" | "mount" | "backup" | "standby" | "job" | "setting";
+  interface ChangedService {
+    changes: Array<ServiceChange>;
+    key: ObjectKey;
+  }
   interface ClosedRoutePort {
     isTls: boolean;
     message: string;
@@ -257,7 +267,7 @@ declare namespace Api {
     role?: string;
     ttlSeconds?: number;
   }
-  type DataAction = "snapshots" | "restore" | "move" | "estimate";
+  type DataAction = "snapshots" | "restore" | "check" | "move" | "estimate";
   interface DataKeyInfo {
     id?: string;
     state?: DataKeyState;
@@ -282,6 +292,7 @@ declare namespace Api {
     fillsCopy?: boolean;
     from?: string;
     into?: string;
+    isCheck?: boolean;
     mode?: RestoreMode;
     move?: MoveTask | null;
     node?: number;
@@ -342,6 +353,22 @@ declare namespace Api {
     op: string;
     path: string;
   }
+  interface FileResolve {
+    path: string;
+    side: FileSide;
+  }
+  interface FileResolved {
+    pending: Array<string>;
+    refused: Array<string>;
+    resolved: Array<string>;
+  }
+  type FileSide = "project" | "service";
+  interface FileSync {
+    conflicts?: Array<string>;
+    hasFailed?: boolean;
+    inputs?: Record<string, number>;
+    isPending?: boolean;
+  }
   interface FilterRefusal {
     filter: string;
     message: string;
@@ -381,6 +408,7 @@ declare namespace Api {
     changes?: Array<FieldChange>;
     file?: string;
     key: ObjectKey;
+    losses?: Array<Loss>;
     message?: string;
     state: GitopsObjectState;
   }
@@ -413,6 +441,7 @@ declare namespace Api {
     commit?: GitCommit;
     created?: number;
     generation?: number;
+    losses?: Array<Loss>;
     removed?: number;
     time?: string;
   }
@@ -524,6 +553,8 @@ declare namespace Api {
     node?: string;
     nodeId?: number | null;
     number?: number;
+    part?: ProjectPart | null;
+    reached?: PartStage;
     settled?: boolean;
     snapshots?: Array<Snapshot>;
     started?: string | null;
@@ -597,6 +628,13 @@ declare namespace Api {
     nodes?: Array<string>;
   }
   type Kind = "containers" | "configuration" | "resource" | "secret" | "network" | "volume" | "custom" | "gitops" | "certkey" | "httpauth" | "backuptarget";
+  interface Loss {
+    editedBy?: string | null;
+    key: ObjectKey;
+    message: string;
+    name?: string;
+    subject: ChangeSubject;
+  }
   interface MachineAccess {
     destination?: string;
     driver?: string;
@@ -957,6 +995,8 @@ declare namespace Api {
     node?: string;
     nodeId?: number | null;
     number?: number;
+    part?: ProjectPart | null;
+    reached?: PartStage;
     settled?: boolean;
     snapshots?: Array<Snapshot>;
     started?: string | null;
@@ -986,6 +1026,12 @@ declare namespace Api {
     name: string;
     value: string;
   }
+  interface PartSnapshot {
+    index?: number;
+    name?: string;
+    snapshot?: string;
+  }
+  type PartStage = "begun" | "prepared" | "ready" | "saved" | "done";
   interface PastContainer {
     containerId?: string;
     end?: ContainerEnd;
@@ -1058,6 +1104,36 @@ declare namespace Api {
     undone?: string | null;
     version?: string;
   }
+  interface ProjectDataRequest {
+    dryRun?: boolean;
+    group?: string;
+    restore?: ProjectRestoreParts | null;
+  }
+  interface ProjectPart {
+    broken?: string;
+    name?: string;
+    passed?: PartStage;
+    restores?: string;
+    takesTurn?: boolean;
+    with?: string;
+  }
+  interface ProjectRestoreParts {
+    fresh?: boolean;
+    from?: string;
+    name?: string;
+    noSave?: boolean;
+    node?: string;
+    parts?: Array<PartSnapshot>;
+  }
+  interface ProjectVariable {
+    changed: string;
+    name: string;
+    value?: Secret | null;
+  }
+  interface ProjectVariables {
+    items?: Array<ProjectVariable>;
+    version?: number;
+  }
   interface ProjectView {
     group?: string;
     name?: string;
@@ -1112,6 +1188,7 @@ declare namespace Api {
     user?: string | null;
   }
   interface Release {
+    backup?: string;
     by?: string;
     changed?: Array<string>;
     commit?: string;
@@ -1159,6 +1236,7 @@ declare namespace Api {
     engineState?: EngineState | null;
     exitCode?: number | null;
     exposure?: Exposure | null;
+    files?: FileSync | null;
     generation: number;
     image?: string;
     imageDigest?: string;
@@ -1351,6 +1429,11 @@ declare namespace Api {
     updateError?: string;
   }
   type Secret = string;
+  interface ServiceChange {
+    name?: string;
+    op: ChangeOp;
+    subject: ChangeSubject;
+  }
   interface ServiceVerdict {
     broken?: any | null;
     key: ObjectKey;
@@ -1374,9 +1457,11 @@ declare namespace Api {
     id?: string;
     image?: string;
     mode?: BackupMode;
+    moment?: string;
     origin?: string;
     replica?: string;
     time?: string;
+    with?: string;
   }
   interface StopResponse {
     changed: boolean;
@@ -1485,6 +1570,11 @@ declare namespace Api {
     ready: boolean;
     renewed: boolean;
   }
+  interface UnreachableReplica {
+    hasData: boolean;
+    key: ReplicaKey;
+    node: string;
+  }
   interface UsageList {
     nodes: Array<NodeUsage>;
     replicas: Array<ReplicaUsage>;
@@ -1523,12 +1613,26 @@ declare namespace Api {
     role: string;
     serial: string;
   }
+  interface VariableAssignment {
+    name: string;
+    value: Secret;
+  }
+  interface VariablesChanged {
+    changed?: Array<string>;
+    isDeployed?: boolean;
+  }
+  interface VariablesPatch {
+    keepExisting?: boolean;
+    remove?: Array<string>;
+    set?: Array<VariableAssignment>;
+  }
   interface VerdictList {
     isJudged?: boolean;
     items?: Array<ServiceVerdict>;
     leftovers?: Array<ObjectVerdict>;
     orphans?: Array<ObjectKey>;
     revision?: number;
+    unreachable?: Array<UnreachableReplica>;
   }
   interface VerdictRequest {
     after?: number | null;
