@@ -13,6 +13,8 @@ const browser = {
   localStorage: { getItem: () => "" },
   history: { replaceState() {} },
   addEventListener() {},
+  // The pages' clock would keep Node.js running.
+  setInterval() {},
   requestAnimationFrame: queueMicrotask,
 };
 for (const [name, value] of Object.entries(browser)) {
