@@ -26,6 +26,7 @@ impl ProjectsHandle<'_> {
         self,
         names: &str,
         origin: &str,
+        with_volumes: bool,
         body: &str,
         source: &str,
     ) -> Result<Vec<Warning>, Error> {
@@ -43,7 +44,7 @@ impl ProjectsHandle<'_> {
 
         let mut warnings = Vec::new();
         for name in &names {
-            planner.check_removal_origin(&project_group(name), origin, &all)?;
+            planner.check_removal_origin(&project_group(name), origin, with_volumes, &all)?;
             for service in planner.services_left_by(&project_group(name), &removed)? {
                 let hint = format!(
                     "`smrctl remove {name}` removes the whole project, and `smrctl remove {service}` that service"

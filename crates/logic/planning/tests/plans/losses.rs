@@ -146,7 +146,7 @@ fn another_origin_is_refused_if_it_lacks_a_host_a_service_or_an_image() {
 
     let removal = definitions(&file(&other_host));
     let removal: Vec<_> = removal.iter().collect();
-    let check = |origin| map.planner().check_removal_origin("deploy", origin, &removal);
+    let check = |origin| map.planner().check_removal_origin("deploy", origin, false, &removal);
     assert!(check("acme/wiki/deploy").is_err() && check("acme/blog/deploy").is_ok());
 
     let mut insisted = wiki(&other_host);
@@ -170,4 +170,31 @@ fn a_pipeline_may_unpack_a_project_anywhere_and_its_clones_may_still_remove_thin
     // Nor is a later job refused for the orphan that this leaves.
     apply(&mut map, &project("acme/blog/deploy", &[("web", BLOG)]));
     apply(&mut map, &project("/tmp/last/deploy", &[("web", BLOG)]));
+}
+
+#[test]
+fn an_application_that_differs_only_in_its_port_neither_replaces_nor_removes_another() {
+    let web = |port: u16| format!("image: web, ports: [{{container: '80', host: '{port}'}}]");
+    let (blog, wiki) = (web(8093), web(8094));
+    let mut map = Map::default();
+    apply(&mut map, &project("acme/blog/deploy", &[("web", &blog)]));
+
+    let said = refusal(&map, &project("acme/wiki/deploy", &[("web", &wiki)]));
+    assert!(said.contains("port `8093`"), "{said}");
+    assert!(map.plan_request(&project("acme/blog/deploy", &[("web", &wiki)])).is_ok());
+    assert!(map.plan_request(&project("/tmp/unpacked/deploy", &[("web", &blog)])).is_ok());
+
+    let same = definitions(&file(&[("web", &blog)]));
+    let same: Vec<_> = same.iter().collect();
+    for (origin, with_volumes, is_refused) in [
+        ("acme/blog/deploy", true, false),
+        ("acme/wiki/deploy", false, true),
+        ("/tmp/unpacked/deploy", false, false),
+        ("/tmp/unpacked/deploy", true, true),
+        ("", true, false),
+    ] {
+        let checked = map.planner().check_removal_origin("deploy", origin, with_volumes, &same);
+        let said = format!("{checked:?}");
+        assert_eq!(said.contains("`smrctl remove deploy"), is_refused, "{origin}: {said}");
+    }
 }
