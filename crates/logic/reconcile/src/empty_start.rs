@@ -11,7 +11,7 @@ use smr_model::{
     spec::ContainersSpec,
 };
 
-use crate::volumes::{mobility, pinning_volumes, service_of};
+use crate::volumes::{is_record_of, mobility, pinning_volumes, service_of, trimmed_source};
 
 /// A replica that is about to get a new container.
 #[derive(Debug, Clone, Copy)]
@@ -64,6 +64,16 @@ impl<'a> Start<'a> {
         if is_of_former_service(old, new) || spec.is_movable_path(&old.mount_point) {
             return false;
         }
+        // Data at another volume of the image is where the image expects it.
+        let is_expected = spec.volumes.iter().any(|mount| {
+            is_record_of(old, mount)
+                && !mount.read_only
+                && self.image_volumes.iter().any(|it| is_same_path(it, &mount.mount_point))
+                && !overlap(&mount.mount_point, &new.mount_point)
+        });
+        if is_expected {
+            return false;
+        }
         if is_same_path(&old.mount_point, &new.mount_point) {
             return true;
         }
@@ -72,6 +82,16 @@ impl<'a> Start<'a> {
             None => return is_nested,
             Some(Mobility::NoData | Mobility::Movable) => return false,
             Some(Mobility::Shared | Mobility::Pinned) => {}
+        }
+
+        // A record follows its mount at once, so only the previous container shows the path that it has left.
+        let has_left = self.previous_mounts.into_iter().flatten().any(|mount| {
+            trimmed_source(mount) == old.source
+                && overlap(&mount.target, &new.mount_point)
+                && spec.volumes.iter().all(|it| !is_same_path(&it.mount_point, &mount.target))
+        });
+        if has_left && old.kind != VolumeOrigin::Image {
+            return true;
         }
 
         // It is still mounted, so the question is whether the image has moved its data away from it.
@@ -95,7 +115,11 @@ pub(crate) fn is_anonymous(spec: &ContainersSpec, volume: &LocatedVolume) -> boo
 
 /// Returns whether one volume is mounted at, above or below the other.
 pub fn paths_overlap(one: &LocatedVolume, other: &LocatedVolume) -> bool {
-    let (one, other) = (Path::new(&one.mount_point), Path::new(&other.mount_point));
+    overlap(&one.mount_point, &other.mount_point)
+}
+
+fn overlap(one: &str, other: &str) -> bool {
+    let (one, other) = (Path::new(one), Path::new(other));
     one.starts_with(other) || other.starts_with(one)
 }
 
@@ -196,6 +220,25 @@ mod tests {
         };
         assert!(check(&["/db"]));
         assert!(!check(&["/srv/data", "/db"]));
+    }
+
+    #[test]
+    fn a_named_volume_may_leave_a_volume_of_the_image_only_for_another() {
+        let previous = [Mount {
+            source: "data".to_owned(),
+            target: "/db/data".to_owned(),
+            ..Mount::default()
+        }];
+
+        // The leader may or may not have updated the record.
+        for old in ["volume data /srv/data", "volume data /db/data"] {
+            let check =
+                |new, declared| is_refused(DATA, volume(old), new, declared, Some(&previous));
+            assert!(check("image a-db-1.db_data /db/data", &["/db/data"]), "{old}");
+            assert!(check("image a-db-1.db /db", &["/db"]), "{old}");
+            assert!(!check("image a-db-1.db_data /db/data", &["/db/data", "/srv/data"]), "{old}");
+            assert!(!check("image a-db-1.logs /logs", &["/logs", "/srv/data"]), "{old}");
+        }
     }
 
     #[test]
