@@ -82,7 +82,7 @@ impl Planner<'_> {
                 edited_by: None,
                 message: format!("`{key}` is removed"),
             });
-            let lost = fields::lost_entrances(&stored.definition, &entrances);
+            let lost = fields::lost_by_removal(&stored.definition, &entrances);
             response.losses.extend(lost.into_iter().map(|lost| loss(key, lost, None)));
             let changes = vec![whole_service(ChangeOp::Remove)];
             services.push(ChangedService { key: key.clone(), changes });

@@ -26,15 +26,18 @@ pub(super) struct Lost {
 pub(super) struct Entrances<'a> {
     routes: Vec<&'a Route>,
     ports: Vec<&'a Port>,
+    /// These count only for a service that is removed.
+    mounts: Vec<&'a Volume>,
 }
 
 impl<'a> Entrances<'a> {
     pub(super) fn new(definitions: &[&'a Definition]) -> Self {
-        let mut all = Self { routes: Vec::new(), ports: Vec::new() };
+        let mut all = Self { routes: Vec::new(), ports: Vec::new(), mounts: Vec::new() };
         for &definition in definitions {
             if let Spec::Containers(spec, _) = &definition.spec {
                 all.routes.extend(&spec.routes);
                 all.ports.extend(&spec.ports);
+                all.mounts.extend(&spec.volumes);
             }
         }
         all
@@ -76,11 +79,14 @@ pub(super) fn lost(old: &Definition, new: &Definition, after: &Entrances<'_>) ->
     found.lost
 }
 
-/// Returns the routes, ports and guards that end with a service which is removed.
-pub(super) fn lost_entrances(old: &Definition, after: &Entrances<'_>) -> Vec<Lost> {
+/// Returns the routes, ports, guards and mounts that end with a service which is removed.
+pub(super) fn lost_by_removal(old: &Definition, after: &Entrances<'_>) -> Vec<Lost> {
     let mut found = Comparison { after, lost: Vec::new() };
     if let Spec::Containers(old, _) = &old.spec {
         found.entrances(&old.routes, &old.ports);
+        for mount in &old.volumes {
+            found.mount(mount, after.mounts.iter().copied());
+        }
     }
     found.lost
 }
@@ -108,12 +114,13 @@ impl Comparison<'_> {
             jobs,
             backup,
             standby,
+            // Compared by its effect, because it has a default.
+            replicas: _,
             // No loss: these say how the service runs, not what it offers or keeps.
             image: _,
             tag: _,
             registry_auth: _,
             pull_policy: _,
-            replicas: _,
             entrypoint: _,
             args: _,
             working_dir: _,
@@ -171,6 +178,9 @@ impl Comparison<'_> {
             engine: _,
         } = old;
 
+        if old.replica_count() > 0 && new.replica_count() == 0 {
+            self.add(ChangeSubject::Replicas, "", "all its replicas");
+        }
         self.entrances(routes, ports);
         self.values(&variables(envs), &variables(&new.envs));
         self.values(&pairs(configuration).collect(), &pairs(&new.configuration).collect());
@@ -330,7 +340,7 @@ impl Comparison<'_> {
         }
     }
 
-    fn mount(&mut self, old: &Volume, new: &[Volume]) {
+    fn mount<'v>(&mut self, old: &Volume, new: impl IntoIterator<Item = &'v Volume>) {
         let Volume {
             kind,
             name,
@@ -364,16 +374,21 @@ impl Comparison<'_> {
             (it.kind == *kind && it.name == *name && it.subdirectory == *subdirectory)
                 && (it.host_path == *host_path || is_same_path(&it.host_path, host_path))
         };
-        let is_kept = match new.iter().find(|it| is_same_path(&it.mount_point, mount_point)) {
-            Some(successor) => has_same_data(successor),
-            None => new.iter().any(has_same_data),
+        // At another path, the program does not find its data.
+        let successor =
+            |it: &&Volume| has_same_data(it) && is_same_path(&it.mount_point, mount_point);
+        let what = match new.into_iter().filter(successor).map(|it| it.read_only).min() {
+            Some(false) => return,
+            Some(true) => "write access to",
+            None => "the mount of",
         };
-        if !is_kept {
-            let source = if host_path.is_empty() { name } else { host_path };
-            let source = source.replace("(( .index ))", "N");
-            let what = format!("the mount of `{source}` at `{mount_point}`");
-            self.add(ChangeSubject::Mount, mount_point, what);
-        }
+        let source = if host_path.is_empty() { name } else { host_path };
+        let source = source.replace("(( .index ))", "N");
+        self.add(
+            ChangeSubject::Mount,
+            mount_point,
+            format!("{what} `{source}` at `{mount_point}`"),
+        );
     }
 
     fn backup(&mut self, old: &Backup, new: &Backup) {

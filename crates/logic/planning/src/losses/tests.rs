@@ -16,7 +16,7 @@ const MISSED: &[(ChangeSubject, &[&str])] = &[
     (Port, &["ports", "ports/host", "ports/container", "ports/mode"]),
     (Variable, &["envs", "configuration", "configuration/token"]),
     (File, &["secrets", "secrets/key"]),
-    (Mount, &["volumes", "volumes/name", "volumes/subdirectory"]),
+    (Mount, &["volumes", "volumes/name", "volumes/subdirectory", "volumes/mountPoint"]),
     (Setting, &["schedule", "volumesFrom", "volumesFrom/name"]),
     (Job, &["jobs", "jobs/name"]),
     (Backup, &["backup", "backup/schedule", "backup/dump", "backup/before"]),
@@ -170,6 +170,13 @@ fn what_replaces_a_field_decides_whether_it_is_lost() {
         ["the route `shop.test/admin`", "the `allow` list of `shop.test/admin`"]
     );
     assert_eq!(words(mount("old"), &[mount("new")]), ["the mount of `old` at `/data`"]);
+    let (mut moved, mut read_only) = (mount("old"), mount("old"));
+    moved["volumes"][0]["mountPoint"] = json!("/date");
+    read_only["volumes"][0]["readOnly"] = json!(true);
+    assert_eq!(words(mount("old"), &[moved]), ["the mount of `old` at `/data`"]);
+    assert_eq!(words(mount("old"), &[read_only]), ["write access to `old` at `/data`"]);
+    assert_eq!(words(json!({}), &[json!({"replicas": 0})]), ["all its replicas"]);
+    assert!(words(json!({"replicas": 0}), &[json!({"replicas": 0})]).is_empty());
     assert_eq!(words(port("81"), &[port("127.0.0.1:81")]), ["the port `81`"]);
     assert!(words(port("127.0.0.1:81"), &[port("81")])[0].ends_with("opens on all addresses"));
     assert_eq!(

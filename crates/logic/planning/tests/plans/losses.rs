@@ -198,3 +198,25 @@ fn an_application_that_differs_only_in_its_port_neither_replaces_nor_removes_ano
         assert_eq!(said.contains("`smrctl remove deploy"), is_refused, "{origin}: {said}");
     }
 }
+
+#[test]
+fn a_renamed_service_loses_its_volume_only_if_that_is_renamed_too() {
+    let db = |volume: &str| {
+        format!("image: db, volumes: [{{type: volume, name: {volume}, mountPoint: /data}}]")
+    };
+    let mut map = Map::default();
+    apply(&mut map, &project("", &[("db", &db("old"))]));
+
+    let rename = |volume: &str| {
+        let request = project("", &[("store", &db(volume))]);
+        map.plan_request(&ApplyRequest { orphans: OrphanPolicy::Remove, ..request })
+            .unwrap()
+            .response
+    };
+    let removed = "`containers/deploy/db` is removed";
+    assert_eq!(messages(&rename("old")), [removed]);
+    assert_eq!(
+        messages(&rename("new")),
+        [removed, "`containers/deploy/db` loses the mount of `old` at `/data`"]
+    );
+}
