@@ -248,7 +248,10 @@ impl<'a> Loader<'a> {
         );
         if options.env_files.is_empty() {
             let env = self.env_files(std::slice::from_ref(&dotenv), variables, None);
-            let ignored = options.stored.differing(|name| env.get(name));
+            let is_set_above =
+                |name: &str| options.variables.iter().any(|it| it.contains_key(name));
+            let ignored =
+                options.stored.differing(|name| env.get(name).filter(|_| !is_set_above(name)));
             self.note_overridden(&dotenv, "the stored variables override", &ignored);
             *variables = variables.with(env);
         }

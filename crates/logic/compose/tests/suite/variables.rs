@@ -54,7 +54,7 @@ fn stored_variables_rank_between_the_shell_and_dotenv() {
     let found = read(&files, &options);
     assert!(found.text.contains("V=shell stored file-stored"), "{}", found.text);
     assert!(found.notes.contains("overrides the stored `A`"), "{}", found.notes);
-    assert!(found.notes.contains("the stored variables override `A`, `B`"), "{}", found.notes);
+    assert!(found.notes.contains("the stored variables override `B`"), "{}", found.notes);
     assert_eq!((found.used.version, found.used.given.len()), (7, 3));
 }
 
