@@ -120,6 +120,9 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
     let written_name = model.name.as_ref().map(|it| it.value.clone());
     let usual_name = written_name.unwrap_or_else(|| normalized_name(&options.directory_name));
     let project = normalize::project(name, model, &profiles, &variables, &mut loader);
+    // Secrets, steps and builds take these by their names.
+    let named = project.variables.iter().filter(|(name, it)| *name != "HOME" && !it.is_empty());
+    loader.usage.given.extend(named.map(|(name, _)| name.clone()));
     let mut ignored = Report::default();
     let report = if options.is_removal { &mut ignored } else { &mut loader.report };
     let variable_use = loader.usage.check(&project, &options.stored, report);

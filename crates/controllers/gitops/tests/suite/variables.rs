@@ -242,3 +242,18 @@ async fn a_manifests_directory_releases_stored_variables() {
     it.wait("the pass", || it.control.projects().unreleased_variables().is_empty()).await;
     keeping.abort();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_runs_without_a_reference_is_not_generated() {
+    for rest in [
+        "services: {web: {image: web, environment: [KEY]}}",
+        "services: {web: {image: web, secrets: [key]}}\nsecrets: {key: {environment: KEY}}",
+    ] {
+        let Some(it) = Fixture::new().await else { return };
+        apply(&it.control, &format!("name: shop\n{rest}"), &[("KEY", "live")]).await.unwrap();
+
+        let generated = VariablesPatch { keep_existing: true, ..patch("KEY", "random") };
+        let refused = it.control.projects().patch_variables("shop", &generated, &kim()).await;
+        assert!(refused.unwrap_err().to_string().contains("that is not stored"), "{rest}");
+    }
+}

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use smr_keyspace::{APPLIED_VARIABLES, OBJECTS, VARIABLES};
-use smr_model::{AppliedVariables, SealedVariables};
+use smr_model::{AppliedVariables, SealedVariables, Spec};
 use smr_state::Op;
 use smr_wire::{
     ErrorDetail, ProjectVariable, ProjectVariables, VariableAssignment, VariablesPatch,
@@ -51,6 +51,19 @@ impl Planner<'_> {
         if self.is_deployed(group)? { self.row(&APPLIED_VARIABLES.key(group)) } else { Ok(None) }
     }
 
+    /// Returns the variables with which a project runs. An `env_file` or a bare name in `environment`
+    /// passes one on without a reference, so the services count as well as the record.
+    fn running_variables(&self, group: &str) -> Result<BTreeSet<String>, Error> {
+        let mut names = self.applied_variables(group)?.unwrap_or_default().given;
+        for key in &self.project(group)?.objects {
+            let Some(stored) = self.stored_object(key)? else { continue };
+            let Spec::Containers(spec, _) = &stored.definition.spec else { continue };
+            let pairs = spec.envs.iter().filter_map(|it| it.split_once('='));
+            names.extend(pairs.filter(|it| !it.1.is_empty()).map(|it| it.0.to_owned()));
+        }
+        Ok(names)
+    }
+
     /// Returns the write for a change of a project's variables, if any, and the names that it changes.
     pub fn plan_variables_patch(
         &self,
@@ -62,7 +75,8 @@ impl Planner<'_> {
             return Err(too_large());
         }
         let mut items = self.variables(&group)?.items;
-        let running = self.applied_variables(&group)?.unwrap_or_default().given;
+        let running =
+            if patch.keep_existing { self.running_variables(&group)? } else { BTreeSet::new() };
         let mut changed = BTreeSet::new();
 
         for name in &patch.remove {
@@ -88,7 +102,7 @@ impl Planner<'_> {
                 Some(at) if patch.keep_existing || items[at].value == new.value => continue,
                 Some(at) => items[at] = new,
                 // A database would keep its password, and lock the application out.
-                None if patch.keep_existing && running.contains(name) => {
+                None if running.contains(name) => {
                     let message = format!(
                         "the project `{project}` runs with a value of `{name}` that is not stored"
                     );
