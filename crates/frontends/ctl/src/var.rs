@@ -12,7 +12,7 @@ use smr_cli_runtime::{
     error::Error,
     output::{Table, age},
     prompt,
-    settings::Settings,
+    settings::{Settings, stderr_is_terminal},
 };
 use smr_model::Feature;
 use smr_wire::{Secret, VariableAssignment, VariablesPatch};
@@ -28,6 +28,9 @@ pub(crate) async fn run(settings: &Settings, command: VarCommand) -> Outcome {
         VarCommand::Ls(args) => list(settings, &args).await,
         VarCommand::Set(args) => {
             let set = assignments(&args)?;
+            if args.from_file.is_some() && !args.yes {
+                confirm_replacing(settings, &args.project, &set).await?;
+            }
             let patch = VariablesPatch { set, keep_existing: args.generate, remove: Vec::new() };
             change(settings, &args.project, &patch, args.output.output).await
         }
@@ -57,6 +60,31 @@ async fn list(settings: &Settings, args: &VarListArgs) -> Outcome {
         }
     }
     Ok(DONE)
+}
+
+/// Asks on a terminal before other values replace stored ones, which may have no other copy.
+async fn confirm_replacing(
+    settings: &Settings,
+    project: &str,
+    set: &[VariableAssignment],
+) -> Result<(), Error> {
+    if !io::stdin().is_terminal() || !stderr_is_terminal() {
+        return Ok(());
+    }
+    let client = settings.client()?;
+    require_feature(&client, Feature::SafeDefaults, "var").await?;
+    let stored = client.variable_values(project).await?.pairs();
+
+    let differs = |new: &&VariableAssignment| {
+        stored.iter().any(|(name, value)| *name == new.name && value != new.value.expose())
+    };
+    let names: Vec<&str> = set.iter().filter(differs).map(|it| it.name.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let question =
+        format!("`{project}` stores other values of {}. Replace them?", names.join(", "));
+    prompt::confirm(settings.printer, &question)
 }
 
 async fn change(
@@ -176,6 +204,7 @@ mod tests {
             names: names.iter().map(|&name| name.to_owned()).collect(),
             from_file: None,
             generate,
+            yes: false,
             output: Default::default(),
         })
     }

@@ -39,6 +39,9 @@ pub struct VarSetArgs {
     /// Store a random value, unless the variable has one
     #[arg(long)]
     pub generate: bool,
+    /// Do not ask before `--from-file` replaces stored values
+    #[arg(long, short = 'y')]
+    pub yes: bool,
     #[command(flatten)]
     pub output: OutputArg,
 }

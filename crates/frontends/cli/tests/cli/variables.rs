@@ -62,3 +62,19 @@ fn a_value_comes_from_standard_input() {
     assert_eq!(ran.stdout, "shop: PASSWORD changed; the next apply or sync releases it\n");
     assert!(sent.contains(r#"{"name":"PASSWORD","value":"live-password"}"#), "{sent}");
 }
+
+#[test]
+fn a_terminal_is_asked_before_a_file_replaces_a_stored_value() {
+    for (value, flag, is_asked) in
+        [("other", "", true), ("other", "--yes", false), ("live-password", "", false)]
+    {
+        let place = Sandbox::new();
+        place.file(".env", &format!("PASSWORD={value}\nNEW=1\n"));
+        let program = place.work().with_file_name("smrctl");
+        let line = format!("{} var set shop --from-file .env {flag}", program.display());
+
+        let typed = if is_asked { "y\n" } else { "" };
+        let (ran, _) = run(&place, &["/usr/bin/script", "-qec", &line, "/dev/null"], typed);
+        assert_eq!(ran.stdout.contains("values of PASSWORD. Replace them?"), is_asked, "{ran:?}");
+    }
+}
