@@ -25,6 +25,8 @@ pub(crate) struct UnsetVariable {
     pub(crate) name: String,
     /// Whether the name is in braces. Text after a bare `$` may be part of a password.
     pub(crate) is_braced: bool,
+    /// If it falls to a default, whether that has any text.
+    pub(crate) is_filled: Option<bool>,
 }
 
 /// Parses a file. A key without `=` takes its value from `outer_lookup`. Variables in values are looked
@@ -174,12 +176,17 @@ impl Parser<'_> {
         };
         let mut lookup = Lookup::new(&get, self.meter);
         let filled = expand(text, &mut lookup);
-        let names: BTreeSet<String> = lookup.missing.into_iter().collect();
+        let Lookup { missing, defaulted, .. } = lookup;
+        let names: BTreeSet<String> = missing.into_iter().collect();
         let braced: BTreeSet<&str> =
             text.split("${").skip(1).filter_map(|it| Some(it.split_once('}')?.0)).collect();
         for name in names {
             let is_braced = braced.contains(name.as_str());
-            self.unset.push(UnsetVariable { line: self.line, name, is_braced });
+            self.unset.push(UnsetVariable { line: self.line, name, is_braced, is_filled: None });
+        }
+        for (name, is_filled) in defaulted {
+            let is_filled = Some(is_filled);
+            self.unset.push(UnsetVariable { line: self.line, name, is_braced: true, is_filled });
         }
         filled.map_err(|fault| match fault {
             InterpolationError::Limit(excess) => self.error(excess.message, excess.hint),

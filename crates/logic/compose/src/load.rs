@@ -25,7 +25,7 @@ use crate::{
     reader::{Read, Reader},
     report::Report,
     usage::{Place, StoredVariables, Usage},
-    variables::{InterpolationError, Lookup, Variables, interpolate_tree},
+    variables::{Finding, InterpolationError, Lookup, Variables, interpolate_tree},
 };
 
 /// Minimum charge in bytes for invalid YAML: the tree built before the error may have been large.
@@ -451,18 +451,21 @@ impl<'a> Loader<'a> {
         interpolate_tree(document, &mut Vec::new(), &mut lookup, &mut |node, path, found| {
             let Position { line, column } = node.position;
             let location = SourceLocation { source: Arc::clone(source), line, column };
-            if let Ok(name) = found {
-                usage.add_unset(name, path, node, &location);
+            if let Finding::Unset(name) = found {
+                usage.add_unset(name, Place::Value, path, node, &location);
             }
             match found {
-                Err(InterpolationError::Limit(excess)) => {
+                Finding::Defaulted(name, is_filled) => {
+                    usage.add_unset(name, Place::Default { is_filled }, path, node, &location);
+                }
+                Finding::Fault(InterpolationError::Limit(excess)) => {
                     report.report_limit(&location, "", excess)
                 }
-                Err(fault) => {
+                Finding::Fault(fault) => {
                     let (message, hint) = fault.message_and_hint();
                     report.error(&location, "", &message, &hint);
                 }
-                Ok(name) if missing.insert(name.to_owned()) => {
+                Finding::Unset(name) if missing.insert(name.to_owned()) => {
                     let message =
                         format!("variable `{name}` is not set, defaulting to an empty string");
                     let hint = format!(
@@ -470,7 +473,7 @@ impl<'a> Loader<'a> {
                     );
                     report.warning(&location, "", &message, &hint);
                 }
-                Ok(_) => {}
+                Finding::Unset(_) => {}
             }
         });
         self.report.meter = meter;
@@ -660,8 +663,12 @@ impl<'a> Loader<'a> {
         match parsed {
             Ok((pairs, unset)) => {
                 let source = Arc::new(SourceFile::new(name, parent_dir(path), text));
-                for dotenv::UnsetVariable { line, name, is_braced } in unset {
+                for dotenv::UnsetVariable { line, name, is_braced, is_filled } in unset {
                     let location = SourceLocation { source: Arc::clone(&source), line, column: 1 };
+                    if let Some(is_filled) = is_filled {
+                        self.usage.add_unset_in_file(name, Place::Default { is_filled }, &location);
+                        continue;
+                    }
                     if !self.report.charge(&location, LOOKUP_COST) {
                         break;
                     }

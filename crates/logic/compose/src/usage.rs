@@ -90,6 +90,8 @@ pub(crate) enum Place {
     Dotenv,
     /// After a bare `$` in such a file, which may be a character of a password.
     Doubtful,
+    /// Anywhere, with a default that takes its place and may have text.
+    Default { is_filled: bool },
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -106,6 +108,7 @@ pub(crate) struct Usage {
     /// The variables that were looked up, and are not empty.
     pub(crate) given: BTreeSet<String>,
     unset: BTreeMap<Reference, SourceLocation>,
+    defaulted: BTreeMap<Reference, SourceLocation>,
     /// The services that others extend.
     extended: BTreeSet<String>,
     /// By service, its first variable that is written as `secret://NAME`.
@@ -142,6 +145,7 @@ impl Usage {
     pub(crate) fn add_unset(
         &mut self,
         name: &str,
+        place: Place,
         path: &[String],
         node: &Node,
         at: &SourceLocation,
@@ -167,7 +171,7 @@ impl Usage {
             _ => None,
         };
 
-        let place = if lacks_address { Place::Address } else { Place::Value };
+        let place = if lacks_address && place == Place::Value { Place::Address } else { place };
         let [service, key] =
             [service, key].map(|it| it.filter(|it| it.len() <= MAX_KEY_LEN).map(str::to_owned));
         self.add(Reference { name: name.to_owned(), place, service, key }, at);
@@ -179,8 +183,10 @@ impl Usage {
     }
 
     fn add(&mut self, reference: Reference, at: &SourceLocation) {
-        if self.unset.len() <= MAX_UNSET {
-            self.unset.entry(reference).or_insert_with(|| at.clone());
+        let has_default = matches!(reference.place, Place::Default { .. });
+        let references = if has_default { &mut self.defaulted } else { &mut self.unset };
+        if references.len() <= MAX_UNSET {
+            references.entry(reference).or_insert_with(|| at.clone());
         }
     }
 
@@ -211,7 +217,9 @@ impl Usage {
 
         let group = object_name(&project.name);
         let mut used = VariableUse { version: stored.version, ..VariableUse::default() };
-        for (Reference { name, place, service, key }, at) in &self.unset {
+        // A line of `.env` such as `A=${A:-1}` gives the variable its value.
+        let defaulted = self.defaulted.iter().filter(|(it, _)| !self.given.contains(&it.name));
+        for (Reference { name, place, service, key }, at) in self.unset.iter().chain(defaulted) {
             if !service.as_ref().is_none_or(is_applied) {
                 used.inactive.insert(name.clone());
                 continue;
@@ -236,12 +244,15 @@ impl Usage {
             }
 
             let service = service.as_ref().filter(|it| !self.extended.contains(*it));
-            used.unset.push(UnsetVariable {
+            let has_default = matches!(place, Place::Default { .. });
+            let references = if has_default { &mut used.defaulted } else { &mut used.unset };
+            references.push(UnsetVariable {
                 name: name.clone(),
                 position: format!("{at:?}"),
                 service: service.map(|it| service_object_name(&group, it)),
                 key: key.clone(),
                 is_doubtful: *place == Place::Doubtful,
+                is_filled: matches!(place, Place::Default { is_filled: true }),
             });
         }
         VariableUse { group, given: self.given, ..used }

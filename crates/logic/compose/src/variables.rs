@@ -60,6 +60,8 @@ pub(crate) struct Lookup<'a> {
     pub(crate) get: &'a dyn Fn(&str) -> Option<String>,
     /// Variables that have neither a value nor a default.
     pub(crate) missing: Vec<String>,
+    /// Variables that fall to their default, and whether that has any text.
+    pub(crate) defaulted: Vec<(String, bool)>,
     /// The budget for the output: variables that reference each other repeatedly grow
     /// exponentially.
     meter: &'a mut BudgetMeter,
@@ -69,7 +71,7 @@ pub(crate) struct Lookup<'a> {
 
 impl<'a> Lookup<'a> {
     pub(crate) fn new(get: &'a dyn Fn(&str) -> Option<String>, meter: &'a mut BudgetMeter) -> Self {
-        Self { get, missing: Vec::new(), meter, depth: 0 }
+        Self { get, missing: Vec::new(), defaulted: Vec::new(), meter, depth: 0 }
     }
 
     fn charge(&mut self, bytes: usize) -> Result<(), InterpolationError> {
@@ -172,7 +174,12 @@ fn expand_braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Interpol
     let current = (lookup.get)(name).filter(|value| counts_empty || !value.is_empty());
     match (operator.next(), current) {
         (Some('-' | '?'), Some(value)) => Ok(value),
-        (Some('-'), None) | (Some('+'), Some(_)) => lookup.nested(operator.as_str()),
+        (Some('-'), None) => {
+            let default = lookup.nested(operator.as_str())?;
+            lookup.defaulted.push((name.to_owned(), !default.is_empty()));
+            Ok(default)
+        }
+        (Some('+'), Some(_)) => lookup.nested(operator.as_str()),
         (Some('+'), None) => Ok(String::new()),
         (Some('?'), None) => {
             let reason = lookup.nested(operator.as_str())?;
@@ -182,8 +189,19 @@ fn expand_braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Interpol
     }
 }
 
-/// Receives an interpolated scalar, the keys that lead to it, and an unset variable or an error.
-type OnProblem<'f> = dyn FnMut(&Node, &[String], Result<&str, &InterpolationError>) + 'f;
+/// What the interpolation of a scalar has met.
+#[derive(Clone, Copy)]
+pub(crate) enum Finding<'a> {
+    /// A variable with neither a value nor a default.
+    Unset(&'a str),
+    /// A variable that falls to its default, and whether that has any text.
+    Defaulted(&'a str, bool),
+    /// An error.
+    Fault(&'a InterpolationError),
+}
+
+/// Receives an interpolated scalar, the keys that lead to it, and a finding.
+type OnProblem<'f> = dyn FnMut(&Node, &[String], Finding<'_>) + 'f;
 
 /// Interpolates all scalars of a tree, which lies under the keys `path`. A scalar with an error is left
 /// unchanged.
@@ -206,10 +224,13 @@ pub(crate) fn interpolate_tree(
                 Err(fault) => Some(fault),
             };
             for name in std::mem::take(&mut lookup.missing) {
-                on_problem(node, path, Ok(&name));
+                on_problem(node, path, Finding::Unset(&name));
+            }
+            for (name, is_filled) in std::mem::take(&mut lookup.defaulted) {
+                on_problem(node, path, Finding::Defaulted(&name, is_filled));
             }
             if let Some(fault) = fault {
-                on_problem(node, path, Err(&fault));
+                on_problem(node, path, Finding::Fault(&fault));
             }
         }
         Content::Scalar { .. } => {}

@@ -92,6 +92,7 @@ impl Planner<'_> {
             it.key.kind == Kind::Containers && projects.by_group.contains_key(&it.key.group)
         });
         response.services = services;
+        self.add_variable_losses(request, all, results, &mut response.losses)?;
         self.check_confirmation(request, response)
     }
 

@@ -28,11 +28,14 @@ pub struct VariableUse {
     pub given: BTreeSet<String>,
     /// The references that have neither a value nor a default.
     pub unset: Vec<UnsetVariable>,
+    /// The references that fall to their default.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub defaulted: Vec<UnsetVariable>,
     /// Unset variables of services that are not applied.
     pub inactive: BTreeSet<String>,
 }
 
-/// A `${NAME}` without a value and without a default.
+/// A reference to a variable without a value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct UnsetVariable {
@@ -46,6 +49,8 @@ pub struct UnsetVariable {
     pub key: Option<String>,
     /// Whether the name follows a bare `$` in an `env_file`, where it may be the rest of a password.
     pub is_doubtful: bool,
+    /// Whether a default that is not empty takes its place.
+    pub is_filled: bool,
 }
 
 /// What the last apply of a project has made of its variables.

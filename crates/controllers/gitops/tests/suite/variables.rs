@@ -257,3 +257,63 @@ async fn a_value_that_runs_without_a_reference_is_not_generated() {
         assert!(refused.unwrap_err().to_string().contains("that is not stored"), "{rest}");
     }
 }
+
+/// Returns what an apply would take away.
+async fn losses(control: &Control, text: &str) -> Vec<String> {
+    let (definitions, used) = render(control, text, &[]);
+    let query = ApplyQuery { projects: "shop".to_owned(), project: true, ..ApplyQuery::default() };
+    let mut request =
+        smr_control::decode_apply(&(definitions + &used), "definitions", &query).unwrap();
+    request.dry_run = true;
+    let planned = control.objects().apply_request(request, &kim()).await.unwrap();
+    planned.losses.into_iter().map(|it| it.message).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_falls_to_its_default_is_a_loss_and_refused_for_a_credential() {
+    let Some(it) = Fixture::new().await else { return };
+    let control = &it.control;
+    let text = SHOP.replace("${KEY}", "${KEY:-dev}").replace("${DEBUG:-}", "${DEBUG:-0}");
+    apply(control, &text, &[("KEY", "live"), ("DEBUG", "1")]).await.unwrap();
+
+    let refused = apply(control, &text, &[]).await.unwrap_err().to_string();
+    assert!(refused.contains("`KEY` would fall to its default"), "{refused}");
+    assert!(!refused.contains("DEBUG"), "{refused}");
+
+    apply(control, &text, &[("KEY", "dev"), ("DEBUG", "1")]).await.unwrap();
+    assert_eq!(
+        losses(control, &text).await,
+        ["`containers/shop/web` loses the value of `DEBUG`, and gets its default"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_variable_that_is_no_longer_read_is_a_loss() {
+    let Some(it) = Fixture::new().await else { return };
+    store(&it.control, "KEY", "live").await;
+    apply(&it.control, SHOP, &[]).await.unwrap();
+
+    let misspelt = SHOP.replace("${KEY}", "${KYE:-dev}");
+    assert_eq!(
+        losses(&it.control, &misspelt).await,
+        ["`shop` no longer uses the stored value of `KEY`"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_a_rollback_has_restored_is_kept_too() {
+    for reference in ["${KEY}", "${KEY:-dev}"] {
+        let Some(it) = Fixture::new().await else { return };
+        let (control, text) = (&it.control, SHOP.replace("${KEY}", reference));
+        let other = if reference == "${KEY}" { "" } else { "dev" };
+        for shell in [&[("KEY", "live")][..], &[("KEY", other)], &[]] {
+            apply(control, &text, shell).await.unwrap();
+        }
+
+        let request =
+            RollbackRequest { objects: vec![web()], to: Some(1), ..RollbackRequest::default() };
+        control.releases().roll_back(&request, &kim()).await.unwrap();
+        let refused = apply(control, &text, &[]).await.unwrap_err().to_string();
+        assert!(refused.contains("variable `KEY`"), "{refused}");
+    }
+}
