@@ -285,10 +285,12 @@ impl<'a> Project<'a> {
         if !args.wait {
             return Ok(DONE);
         }
-        if !args.no_save {
+        // Nothing is saved of volumes that were empty, or are on a lost node.
+        let saved = name_of(&parts);
+        if !args.no_save && self.listing(None).await.is_ok_and(|it| it.choose(Some(&saved)).is_ok())
+        {
             settings.printer.note(format_args!(
-                "note: `smrctl volume restore {group} --snapshot {}` brings back what was replaced, unless that was empty",
-                name_of(&parts)
+                "note: `smrctl volume restore {group} --snapshot {saved}` brings back what was replaced"
             ));
         }
         for part in &parts {
