@@ -307,7 +307,8 @@ impl Executor {
             crate::kept_files::restore(&self.control, engine, key, &id).await?;
         }
         if !spec.labels.contains_key(crate::helpers::LABEL)
-            && let Err(error) = self.files_of(key).pass_on_outgrown(&spec, &id).await
+            && let Err(error) =
+                self.volume_seeds.pass_on_outgrown(self.files_of(key), &spec, &id, role).await
         {
             engine.remove(&id).await.map_err(failed)?;
             return Err(lost_files(&*error));

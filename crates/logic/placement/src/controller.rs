@@ -9,8 +9,8 @@ use std::{
 use jiff::Timestamp;
 use smr_keyspace::{
     ASSIGNMENTS, COPIES, Change, HEALTH, LOCATIONS, NODE_SETTINGS, NODES, OBJECTS, RELEASES,
-    REMOVED, RESTARTS, ROLLOUTS, Row, STATUSES, STOPS, VERDICTS, VOLUME_REMOVALS, VOLUMES,
-    service_of,
+    REMOVED, REPLICA_FILES, RESTARTS, ROLLOUTS, Row, STATUSES, STOPS, VERDICTS, VOLUME_REMOVALS,
+    VOLUMES, service_of,
 };
 use smr_model::{
     Assignment, Kind, ObjectKey, ProjectRelease, ReplicaKey, ReplicaStatus, ReplicaVolumes,
@@ -83,6 +83,8 @@ pub struct Controller {
     pub(crate) volumes: VolumeDirectory,
     /// By node and name, the volumes that nodes have yet to delete.
     pub(crate) volume_removals: BTreeSet<(u64, String)>,
+    /// The nodes that alone have a single mounted file of a replica.
+    pub(crate) outgrown_files: BTreeMap<ReplicaKey, u64>,
     /// The backup targets with `allowWorkers`.
     pub(crate) targets_for_workers: BTreeSet<ObjectKey>,
     /// Objects with a volume search in progress, and its next deadline.
@@ -131,6 +133,7 @@ impl Controller {
             start_failures: StartFailures::default(),
             volumes: VolumeDirectory::default(),
             volume_removals: BTreeSet::new(),
+            outgrown_files: BTreeMap::new(),
             targets_for_workers: BTreeSet::new(),
             searching: BTreeMap::new(),
             objects_creating_volumes: BTreeSet::new(),
@@ -156,6 +159,7 @@ impl Controller {
             VOLUMES.prefix(),
             VOLUME_REMOVALS.prefix(),
             COPIES.prefix(),
+            REPLICA_FILES.prefix(),
             RELEASES.prefix(),
             VERDICTS.prefix(),
             STOPS.prefix(),
@@ -220,6 +224,8 @@ impl Controller {
             self.apply_volume_removal(place, kv.is_some());
         } else if let Some((copy, row)) = COPIES.row(key, kv) {
             self.apply_copy(copy, row);
+        } else if let Some((replica, row)) = REPLICA_FILES.row(key, kv) {
+            self.apply_replica_files(&replica, row);
         } else if let Some(replica) = RESTARTS.parse(key) {
             match kv {
                 Some(_) => drop(self.restarts.insert(replica)),
@@ -383,6 +389,7 @@ impl Controller {
                 }
                 // Rollouts depend only on whether nodes are reachable, not on their statuses.
                 if !NODES.contains(key) {
+                    self.mark_outgrown_on(id);
                     let rolling = self.objects.iter().filter(|(_, it)| it.is_rolling);
                     for object in rolling.map(|(object, _)| object.clone()).collect::<Vec<_>>() {
                         self.mark(object, Scope::Rollout);

@@ -303,6 +303,8 @@ impl Controller {
         let is_assigned =
             |index| object.assignments.get(&index).is_some_and(|(it, _)| it.uid == current.uid);
         let mut other_indexes: BTreeSet<u32> = object.locations.keys().copied().collect();
+        let outgrown = self.outgrown_files.keys().filter(|it| it.service() == *name);
+        other_indexes.extend(outgrown.map(|it| it.index));
         // During a canary, new replicas get the previous generation, whose volumes may differ from
         // the current one's.
         let has_volumes = |generation| {
@@ -442,9 +444,11 @@ impl Controller {
         let assignment = object.assignments.get(&index).map(|(it, _)| it);
         let assignment = assignment.filter(|it| it.uid == current.uid);
         let definition = object.definition(generation);
+        let assigned = assignment.and_then(|it| it.node);
         let data_on = object
             .data_on(index, generation)
-            .or_else(|| self.read_data_on(&key, definition?, assignment.and_then(|it| it.node)));
+            .or_else(|| self.read_data_on(&key, definition?, assigned))
+            .or_else(|| self.outgrown_on(&key, assigned));
         if (gains_volumes || assignment.is_none_or(|it| it.node.is_none()))
             && let Some(reason) = definition.and_then(|it| self.awaited_removal(&key, it))
         {
@@ -454,8 +458,7 @@ impl Controller {
             return VolumePlacement { data_on, ..VolumePlacement::default() };
         };
         let can_stay = |node| self.nodes.node(node).is_some_and(|it| it.keeps_replicas());
-        let node =
-            assignment.and_then(|it| it.node).filter(|node| !gains_volumes && can_stay(*node));
+        let node = assigned.filter(|node| !gains_volumes && can_stay(*node));
         let nodes = self.nodes.volume_nodes();
         let unrecorded = self.volumes.unrecorded(&key, definition);
         let mut unused = object.assigned_unused_volumes(index).to_vec();

@@ -29,6 +29,7 @@ mod images;
 mod membership;
 mod nodes;
 mod object;
+mod outgrown_files;
 mod port_conflicts;
 pub mod project;
 pub mod release;

@@ -32,6 +32,9 @@ pub struct FileRecord {
     /// Whether a replica has written to its copies of single files, which two containers would fork.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_writes: bool,
+    /// The node that alone has such a copy, because that is too large for this record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outgrown_on: Option<u64>,
     /// The services that have the files, as `GROUP/NAME`.
     pub services: BTreeSet<String>,
     /// The paths at which they have another version than the project.

@@ -51,6 +51,8 @@ struct FileCopy {
     passed_on: String,
     /// Where its content is instead, once that is too large for `written`.
     outgrown: Option<Outgrown>,
+    /// Whether the newest container was created without it. It is then kept only for a rollback.
+    is_unmounted: bool,
     /// The spec hashes of the last containers with this copy. Others may have a file of their image there.
     specs: Vec<String>,
     /// When a restore replaced it. An older container on a node that returns must not undo that.
@@ -60,6 +62,12 @@ struct FileCopy {
 impl FileCopy {
     fn has_data(&self) -> bool {
         self.written.is_some() || self.outgrown.is_some()
+    }
+
+    /// Returns the node that the replica cannot leave without losing it.
+    fn pinned_to(&self) -> Option<u64> {
+        let outgrown = self.outgrown.as_ref().filter(|it| !it.is_left_behind);
+        outgrown.filter(|_| !self.is_unmounted).map(|it| it.node)
     }
 }
 
@@ -90,6 +98,7 @@ fn ship(copies: &mut Copies, spec: &EngineSpec) -> BTreeSet<String> {
     let mut conflicts = BTreeSet::new();
     for file in lasting_files(spec) {
         let (copy, version) = (copies.entry(file.path.clone()).or_default(), digest_of(file));
+        copy.is_unmounted = false;
         copy.shipped.add(version.clone());
         copy.written.take_if(|written| digest_of(written) == version);
         if copy.written.is_none() {
@@ -143,8 +152,9 @@ impl Replica<'_> {
         copies: &Copies,
         differences: Option<BTreeSet<String>>,
     ) -> Result<(), Error> {
-        // The row is stored whenever this changes, because it follows from the content.
+        // The row is stored whenever these change, because they follow from the content.
         record.row.has_writes = copies.values().any(FileCopy::has_data);
+        record.row.outgrown_on = copies.values().find_map(FileCopy::pinned_to);
         record.store(self.control, self.key, copies, differences).await
     }
 
@@ -306,10 +316,10 @@ impl Replica<'_> {
                     report.conflicts.push(self.describe_left_behind(path, outgrown));
                     differences.insert(relative(path).to_owned());
                 }
-                Some(_) => report.warnings.push(format!(
-                    "`{path}` has grown above 1 MiB, so it stays on this node and is in no backup; mount its directory"
+                Some(_) if !copy.is_unmounted => report.warnings.push(format!(
+                    "`{path}` has grown above 1 MiB, so the replica stays on this node, and a failover lacks the file; mount its directory"
                 )),
-                None => {}
+                _ => {}
             }
         }
         if let Err(error) = self.store(&mut record, &copies, Some(differences)).await {

@@ -50,6 +50,7 @@ impl<T: Clone + PartialEq + Serialize + DeserializeOwned> Record<T> {
                 services: new.services,
                 sealed: new.sealed,
                 has_writes: new.has_writes,
+                outgrown_on: new.outgrown_on,
                 ..Default::default()
             };
         }

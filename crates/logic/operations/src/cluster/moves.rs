@@ -1,7 +1,7 @@
 //! Starts a move, and switches once its sender has copied everything.
 
 use jiff::Timestamp;
-use smr_keyspace::{COPIES, HEALTH};
+use smr_keyspace::{COPIES, HEALTH, REPLICA_FILES};
 use smr_model::{
     CopyState, DataTask, GoDuration, JobKey, JobProgress, JobRun, JobRunState, Mask, MoveTask,
     ReplicaKey, Task,
@@ -13,6 +13,8 @@ use crate::{
     rows::{PlacedSet, StoredCopy, StoredRun, may_still_switch},
     set::Extras,
 };
+
+const OUTGROWN_HINT: &str = "mount the directory of that file, which `smrctl status` names";
 
 /// A move that may start.
 #[derive(Debug)]
@@ -94,10 +96,28 @@ impl Plan<'_> {
                 );
             }
         }
+        if let Some(cause) = self.outgrown_file(&placed)? {
+            return refused(cause, OUTGROWN_HINT);
+        }
         self.refuse_during(&placed, |task| {
             task.relocates() || matches!(task, Task::Estimate { .. } | Task::Restore { .. })
         })?;
         Ok(CheckedMove { to: self.choose_target(&placed, to)?, placed })
+    }
+
+    /// Describes the member of a set that would leave a single mounted file behind.
+    fn outgrown_file(&self, placed: &PlacedSet) -> Result<Option<String>> {
+        for member in &placed.set.members {
+            let record = self.read(&REPLICA_FILES.key(&member.key))?;
+            if record.is_some_and(|it| it.outgrown_on == Some(placed.node)) {
+                return Ok(Some(format!(
+                    "{} has a single mounted file that has grown above 1 MiB, and cannot leave {}",
+                    member.key.generated_name(),
+                    self.node_name(placed.node)
+                )));
+            }
+        }
+        Ok(None)
     }
 
     /// Refuses while a replica of the set has a run that `conflicts`.
@@ -217,6 +237,12 @@ impl Plan<'_> {
             return Ok(Verdict::Fail(format!(
                 "`{source}` has lost its files; see `smrctl volume ls`"
             )));
+        }
+        // The sender's last save may be the first to notice it.
+        if matches!(task, Task::Move { .. })
+            && let Some(cause) = self.outgrown_file(&placed)?
+        {
+            return Ok(Verdict::Fail(format!("{cause}; {OUTGROWN_HINT}")));
         }
         Ok(match run.progress.copied {
             Some(copied) => Verdict::Complete {

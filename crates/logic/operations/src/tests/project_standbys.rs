@@ -151,3 +151,13 @@ fn a_restore_of_one_service_does_not_replace_the_standby_of_all() {
         keyspace.plan(|plan| plan.request_restore_or_listing(&web(), request).unwrap_err());
     assert!(refusal.to_string().contains("`smrctl volume failover g`"), "{refusal}");
 }
+
+#[test]
+fn a_project_does_not_move_away_from_an_outgrown_file_of_one_service() {
+    let mut keyspace = Keyspace::new(1, TOGETHER);
+    keyspace.add_service("web", TOGETHER);
+    keyspace.put(&smr_keyspace::REPLICA_FILES.key(web()), &json!({"outgrownOn": 1}));
+
+    let refusal = keyspace.plan(|plan| plan.check_move(&db(1), Some(2)).unwrap_err());
+    assert!(refusal.to_string().contains("above 1 MiB, and cannot leave n1"), "{refusal}");
+}

@@ -1,18 +1,19 @@
 //! A copy that a service has made too large for the keyspace stays on its node, in the replica's volume
-//! of kept files. The next container there gets it. One on another node cannot, which is a conflict.
+//! of kept files. The next container there gets it. One on another node cannot, so only a failover takes
+//! the replica away, and that is a conflict.
 
 use serde::{Deserialize, Serialize};
-use smr_engine::{Container, FileTransfer};
-use smr_keyspace::{ASSIGNMENTS, MEMBERS};
+use smr_engine::{Container, FileTransfer, Role};
+use smr_keyspace::{ASSIGNMENTS, MEMBERS, REPLICA_FILES};
 use smr_model::{ContainerFile, EngineSpec, KEPT_SUFFIX};
 
-use super::{Copies, Error, Replica, lasting_files, read, relative};
+use super::{Copies, Error, Replica, VolumeSeeds, lasting_files, read, relative};
 use crate::volume_seeds::kept_directory;
 
 /// Where the last content of a copy is.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Outgrown {
-    node: u64,
+    pub(super) node: u64,
     /// Its directory in the volume.
     directory: String,
     /// Whether the replica has gone on without it.
@@ -61,8 +62,18 @@ impl Replica<'_> {
         }
     }
 
-    /// Gives a new container the copies that are in the volume. It must not start if that fails.
-    pub(crate) async fn pass_on_outgrown(&self, spec: &EngineSpec, id: &str) -> Result<(), Error> {
+    /// Lets the replica leave its node once its new container has no outgrown copy.
+    async fn note_unmounted(&self, spec: &EngineSpec) -> Result<(), Error> {
+        let mut record = read(self.control, self.key)?;
+        let Some(mut copies) = record.content.clone() else { return Ok(()) };
+        for (path, copy) in &mut copies {
+            copy.is_unmounted = !spec.lasting_paths.contains(path);
+        }
+        self.store(&mut record, &copies, None).await
+    }
+
+    /// Gives a new container the copies that are in the volume.
+    async fn load_outgrown(&self, spec: &EngineSpec, id: &str) -> Result<(), Error> {
         if lasting_files(spec).next().is_none() {
             return Ok(());
         }
@@ -103,5 +114,27 @@ impl Replica<'_> {
             self.service(),
             smr_model::shell_word(relative(path)),
         )
+    }
+}
+
+impl VolumeSeeds {
+    /// Gives a new container its outgrown copies. It must not start if that fails.
+    pub(crate) async fn pass_on_outgrown(
+        &self,
+        replica: Replica<'_>,
+        spec: &EngineSpec,
+        id: &str,
+        role: Role,
+    ) -> Result<(), Error> {
+        if !replica.control.has_row(&REPLICA_FILES.key(replica.key))? {
+            return Ok(());
+        }
+        if role == Role::Main {
+            let _turn = self.sync_lock.lock().await;
+            if let Err(error) = replica.note_unmounted(spec).await {
+                replica.log(&*error);
+            }
+        }
+        replica.load_outgrown(spec, id).await
     }
 }

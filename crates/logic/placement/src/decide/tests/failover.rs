@@ -92,3 +92,16 @@ fn only_a_new_release_waits_for_its_dependencies() {
     }
     assert_eq!(two_ready("").has_started(), [false; 2], "nothing is written without dependencies");
 }
+
+#[test]
+fn a_replica_with_an_outgrown_file_leaves_a_drained_node_only_once_that_is_unmounted() {
+    let mut cluster = two_ready("");
+    let row = smr_keyspace::REPLICA_FILES.path(web(1));
+    cluster.put(row.clone(), &serde_json::json!({"outgrownOn": 1}));
+    cluster.set(1, Availability::Drain);
+    assert_eq!(cluster.nodes_of_web(), [1, 2]);
+    assert_eq!(cluster.assignment(&web(1)).reason.as_ref().unwrap().code, ReasonCode::NodeDrained);
+
+    cluster.put(row, &serde_json::json!({"hasWrites": true}));
+    assert_eq!(cluster.nodes_of_web(), [3, 2]);
+}
