@@ -25,7 +25,7 @@ use smr_model::{
 };
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-pub(crate) use self::copies::WrittenFiles;
+pub(crate) use self::copies::{Staging, WrittenFiles};
 use self::{
     changes::{LocalRecord, Release, SeededFiles, Verdict, log_of},
     record::Record,

@@ -432,6 +432,11 @@ impl ContainerEngine for DockerEngine {
         self.load_from_volume(transfer).await
     }
 
+    async fn copy_file(&self, from: &str, path: &str, to: &str, root: &str) -> Result<(), Error> {
+        let context = OperationContext::container("read files from", from);
+        self.copy_between(&context, (from, path), (to, &format!("{root}{path}"))).await
+    }
+
     async fn volume_files(
         &self,
         volume: &str,

@@ -245,6 +245,9 @@ pub trait ContainerEngine: ImageStore {
     /// [`Error::NotFound`] if that is gone.
     async fn load_file(&self, transfer: &FileTransfer<'_>) -> Result<(), Error>;
 
+    /// Copies a file of any size to the same path below `root` in another container, where its directory exists.
+    async fn copy_file(&self, from: &str, path: &str, to: &str, root: &str) -> Result<(), Error>;
+
     /// Reads these paths in a volume, omitting missing ones. `image` can be any local image. Fails
     /// with [`Error::NotFound`] if the volume is missing.
     ///

@@ -532,8 +532,8 @@ impl ContainerEngine for MemoryEngine {
     }
 
     async fn save_file(&self, transfer: &FileTransfer<'_>) -> Result<(), Error> {
-        let paths = [transfer.path.to_owned()];
-        let found = self.container_files(transfer.container, &paths).await?.remove(transfer.path);
+        let paths = [transfer.path_in_container()];
+        let found = self.container_files(transfer.container, &paths).await?.remove(&paths[0]);
         if let Some(VolumeFile::Text(bytes)) = found {
             self.world().files_of(transfer.volume)?.insert(transfer.path_in_volume(), bytes);
         }
@@ -543,7 +543,19 @@ impl ContainerEngine for MemoryEngine {
     async fn load_file(&self, transfer: &FileTransfer<'_>) -> Result<(), Error> {
         let saved = self.volume_text(transfer.volume, &transfer.path_in_volume());
         let missing = || Error::NotFound { what: transfer.path_in_volume(), source: None };
-        self.write_to_container(transfer.container, transfer.path, &saved.ok_or_else(missing)?);
+        self.write_to_container(
+            transfer.container,
+            &transfer.path_in_container(),
+            &saved.ok_or_else(missing)?,
+        );
+        Ok(())
+    }
+
+    async fn copy_file(&self, from: &str, path: &str, to: &str, root: &str) -> Result<(), Error> {
+        let found = self.container_files(from, &[path.to_owned()]).await?.remove(path);
+        if let Some(VolumeFile::Text(bytes)) = found {
+            self.write_to_container(to, &format!("{root}{path}"), &String::from_utf8_lossy(&bytes));
+        }
         Ok(())
     }
 

@@ -306,7 +306,9 @@ pub enum VolumeFile {
 pub struct FileTransfer<'a> {
     /// The container's id. It need not run.
     pub container: &'a str,
-    /// The file's absolute path there.
+    /// The directory of the container that has the file at `path`; empty for its root.
+    pub root: &'a str,
+    /// The file's absolute path.
     pub path: &'a str,
     /// The volume.
     pub volume: &'a str,
@@ -317,6 +319,10 @@ pub struct FileTransfer<'a> {
 }
 
 impl FileTransfer<'_> {
+    pub(crate) fn path_in_container(&self) -> String {
+        format!("{}{}", self.root, self.path)
+    }
+
     pub(crate) fn path_in_volume(&self) -> String {
         format!("{}{}", self.directory, self.path)
     }

@@ -26,8 +26,8 @@ pub use listing::{ListedSnapshot, Listing, choose};
 pub use output::{Line, Status};
 pub use project::{BackupPart, Consistency, ProjectBackup, ProjectListing};
 pub use repository::{
-    CACHE, DUMP, Exit, Repository, SETUP, Series, SnapshotKind, VERIFY, WRITTEN, data_path,
-    written_arguments,
+    CACHE, DUMP, Exit, OUTGROWN, Repository, SETUP, Series, SnapshotKind, VERIFY, WRITTEN,
+    data_path, written_arguments,
 };
 pub use staging::{
     MEASURE, SCRATCH, STAGED, Space, Usage, has_public_listener, have_common_files,

@@ -15,6 +15,8 @@ pub const CACHE: &str = "/cache";
 pub const DUMP: &str = "/dump";
 /// The path, in the helper's memory and in a snapshot, of what a replica has written to single mounted files.
 pub const WRITTEN: &str = "/tmp/written.json";
+/// The directory, in the helper and in a snapshot, of those files that are too large for [`WRITTEN`].
+pub const OUTGROWN: &str = "/outgrown";
 /// A shell command that writes the target's files from the variables into the helper's memory.
 pub const SETUP: &str = r#"umask 077 && cd /tmp && printf '%s\n' "$SMR_CA" >ca &&
     printf '%s\n' "$SMR_SSH_KEY" >key && printf '%s\n' "$SMR_KNOWN_HOSTS" >hosts"#;

@@ -1,6 +1,6 @@
 //! The containers of an operation: the helper with restic, and a marker that lists what is paused.
 
-use smr_backups::{CACHE, SETUP};
+use smr_backups::{CACHE, OUTGROWN, SETUP};
 use smr_engine::{Container, ContainerEngine, Ownership, Role};
 use smr_model::{EngineSpec, FileDirectory, Mount, MountKind, ReplicaKey, spec::EngineOptions};
 use smr_operations::Failure;
@@ -71,7 +71,7 @@ impl Backups<'_> {
             no_create: true,
             ..Mount::default()
         }));
-        scratch.push(CACHE.to_owned());
+        scratch.extend([CACHE, OUTGROWN].map(str::to_owned));
         // An anonymous volume is removed with its container.
         mounts.extend(scratch.into_iter().map(|target| Mount {
             kind: MountKind::Volume,

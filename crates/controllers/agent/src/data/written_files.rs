@@ -1,15 +1,23 @@
-//! What a replica has written to single mounted files is in no volume. A snapshot has it as one more file.
+//! What a replica has written to single mounted files is in no volume. A snapshot has it as one more file,
+//! and those that are too large for that in one more directory.
 
-use smr_backups::{WRITTEN, written_arguments};
+use smr_backups::{OUTGROWN, WRITTEN, written_arguments};
 use smr_engine::Role;
 use smr_model::Mount;
 use smr_operations::{Failure, Quote};
 
 use super::{
-    Backups, Result, Work, commands::Output, engine_failed, shell, snapshot::OpenSnapshot, words,
+    Backups, Result, Work,
+    commands::Output,
+    engine_failed, shell,
+    snapshot::{OpenSnapshot, SavedFiles},
+    words,
     writers::sources,
 };
-use crate::{convert::error_chain, volume_seeds::WrittenFiles};
+use crate::{
+    convert::error_chain,
+    volume_seeds::{Staging, WrittenFiles},
+};
 
 fn failed(error: Box<dyn std::error::Error + Send + Sync>) -> Failure {
     let cause = error_chain(&*error);
@@ -52,16 +60,39 @@ impl Backups<'_> {
         if files.is_empty() {
             return Ok((Vec::new(), 0));
         }
-        for path in &files.too_large {
-            self.work.note(&format!("`{path}` is too large to save; mount its directory"));
-        }
+        let large = self.stage_large_files(&files).await?;
 
         let json = serde_json::to_vec(&files).map_err(|error| failed(error.into()))?;
-        let size = json.len();
+        let size = json.len() + large.unwrap_or(0);
         let write = shell(r#"umask 077 && cat >"$1""#, [WRITTEN.to_owned()]);
         let session = self.start_in_helper(write, true).await?;
         self.feed(session, json.into()).await?.success("`cat` in the helper")?;
-        Ok((written_arguments(size), size as u64))
+
+        let mut arguments = written_arguments(size);
+        arguments.extend(large.map(|_| OUTGROWN.to_owned()));
+        Ok((arguments, size as u64))
+    }
+
+    /// Streams the large ones of these files into the helper. Returns their size, if there are any.
+    async fn stage_large_files(&self, files: &WrittenFiles) -> Result<Option<usize>> {
+        const MAKE_PARENTS: &str = r#"for file; do mkdir -p "${file%/*}" || exit; done"#;
+        const SIZE: &str = r#"find "$1" -type f -exec stat -c %s {} + |
+            awk '{ sum += $1 } END { printf "%.0f\n", sum }'"#;
+
+        let paths: Vec<String> =
+            files.large_paths().iter().map(|path| format!("{OUTGROWN}{path}")).collect();
+        if paths.is_empty() {
+            return Ok(None);
+        }
+        self.in_helper(&shell(MAKE_PARENTS, paths)).await?;
+
+        let helper = self.work.container_name("helper");
+        let to = Staging { container: &helper, root: OUTGROWN, image: self.image().await? };
+        let replica = self.work.jobs.runner.executor.files_of(self.work.replica);
+        replica.stage_large(files, to).await.map_err(failed)?;
+
+        let size = self.in_helper(&shell(SIZE, [OUTGROWN.to_owned()])).await?;
+        Ok(Some(size.parse().unwrap_or(0)))
     }
 
     /// Reads the written files of a snapshot, if it has any.
@@ -79,13 +110,29 @@ impl Backups<'_> {
         serde_json::from_slice(&json).map_err(|_| failed("the snapshot's list is damaged".into()))
     }
 
-    /// Gives the stopped replica these files.
-    pub(super) async fn restore_written_files(&self, files: &WrittenFiles) -> Result {
+    /// Gives the stopped replica these files. `saved` has the large ones.
+    pub(super) async fn restore_written_files(
+        &self,
+        files: &WrittenFiles,
+        saved: &SavedFiles,
+    ) -> Result {
         if files.is_empty() {
             return Ok(());
         }
-        let (executor, image) = (&self.work.jobs.runner.executor, self.image().await?);
+        if !files.large_paths().is_empty() {
+            // The save of the present data has left its own there.
+            self.in_helper(&words(&format!("find {OUTGROWN} -mindepth 1 -delete"))).await?;
+            let restore = format!(
+                "restore {}:{OUTGROWN} --target {OUTGROWN} --json --no-lock --verify",
+                saved.selector
+            );
+            self.restic(&words(&restore)).await?;
+        }
+
+        let helper = self.work.container_name("helper");
+        let from = Staging { container: &helper, root: OUTGROWN, image: self.image().await? };
+        let executor = &self.work.jobs.runner.executor;
         let replica = executor.files_of(self.work.replica);
-        executor.volume_seeds.restore_copies(replica, files, image).await.map_err(failed)
+        executor.volume_seeds.restore_copies(replica, files, from).await.map_err(failed)
     }
 }

@@ -21,7 +21,7 @@ use smr_keyspace::{ASSIGNMENTS, OBJECTS, REPLICA_FILES};
 use smr_model::{ContainerFile, EngineSpec, EngineState, FileSide, ReplicaKey, SyncReport};
 
 use self::outgrown::Outgrown;
-pub(crate) use self::snapshots::WrittenFiles;
+pub(crate) use self::snapshots::{Staging, WrittenFiles};
 use super::{
     Error, Replica, VolumeSeeds,
     changes::{Shipped, digest, digest_of},

@@ -79,7 +79,8 @@ impl DockerEngine {
     }
 
     pub(super) async fn save_to_volume(&self, transfer: &FileTransfer<'_>) -> Result<(), Error> {
-        let FileTransfer { container, path, volume, image, .. } = *transfer;
+        let FileTransfer { container, volume, image, .. } = *transfer;
+        let path = transfer.path_in_container();
         // An upload needs its directory, which an empty file brings along.
         let empty = ContainerFile { path: transfer.path_in_volume(), ..ContainerFile::default() };
         self.write_volume_files(volume, image, std::slice::from_ref(&empty)).await?;
@@ -87,20 +88,21 @@ impl DockerEngine {
         let context = OperationContext::volume("write files to", volume);
         let helper = self.open_files(&context, volume, image).await?;
         let to = helper_path(&empty.path);
-        let copied = self.copy_between(&context, (container, path), (&helper, &to)).await;
+        let copied = self.copy_between(&context, (container, &path), (&helper, &to)).await;
         self.remove_helper(&helper).await;
         copied
     }
 
     pub(super) async fn load_from_volume(&self, transfer: &FileTransfer<'_>) -> Result<(), Error> {
-        let FileTransfer { container, path, volume, image, .. } = *transfer;
+        let FileTransfer { container, volume, image, .. } = *transfer;
+        let path = transfer.path_in_container();
         let context = OperationContext::volume("read files from", volume);
         let helper = self.open_files(&context, volume, image).await?;
 
         let from = helper_path(&transfer.path_in_volume());
         let copy = async {
             self.read_file(&context, &helper, &from).await?.ok_or_else(|| context.not_found())?;
-            self.copy_between(&context, (&helper, &from), (container, path)).await
+            self.copy_between(&context, (&helper, &from), (container, &path)).await
         };
         let copied = copy.await;
         self.remove_helper(&helper).await;

@@ -173,7 +173,7 @@ impl<'a> Execution<'a> {
             RestoreCommand::CopyBack => {
                 let files = self.staged.get_or_init(|| snapshot.saved_files());
                 backups.replace_files(files, coverage).await.map_err(with_way_back)?;
-                let written = backups.restore_written_files(&snapshot.written).await;
+                let written = backups.restore_written_files(&snapshot.written, files).await;
                 // A restricted worker may store those only once it has the replica.
                 if written.is_err()
                     && self.replica.is_none()

@@ -15,13 +15,13 @@ use crate::volume_seeds::kept_directory;
 pub(super) struct Outgrown {
     pub(super) node: u64,
     /// Its directory in the volume.
-    directory: String,
+    pub(super) directory: String,
     /// Whether the replica has gone on without it.
     pub(super) is_left_behind: bool,
 }
 
 impl Replica<'_> {
-    fn kept_volume(&self) -> String {
+    pub(super) fn kept_volume(&self) -> String {
         format!("{}{KEPT_SUFFIX}", self.key.generated_name())
     }
 
@@ -44,6 +44,7 @@ impl Replica<'_> {
 
             let transfer = FileTransfer {
                 container: &container.id,
+                root: "",
                 path,
                 volume: &volume,
                 directory: &directory,
@@ -87,6 +88,7 @@ impl Replica<'_> {
 
             let transfer = FileTransfer {
                 container: id,
+                root: "",
                 path,
                 volume: &volume,
                 directory,
