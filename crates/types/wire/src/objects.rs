@@ -131,7 +131,7 @@ pub struct ApplyQuery {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub origin: String,
     /// With `origin`: the project is named after its directory. It is refused if a project of that name
-    /// has another origin, and would lose a host, a service or an image.
+    /// has another origin, and would lose a host, a port, a service or an image.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub name_derived: bool,
     /// The `confirmation` of a dry run. The apply is refused if it takes away anything else.
@@ -275,7 +275,7 @@ pub struct DeleteQuery {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub projects: String,
     /// Where the files are, if they are one project that is named after its directory. The removal is refused
-    /// if an apply of them would be, as that of another application.
+    /// if they may be those of another application.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub origin: String,
     /// Also delete the `volume` objects among the documents, and the volumes that only the images of these
