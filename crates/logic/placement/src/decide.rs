@@ -321,7 +321,7 @@ impl Controller {
             let volumes = if current.wants(index) {
                 self.find_volumes(name, index, generation, false, now)
             } else {
-                let data_on = object.data_on(index, generation);
+                let data_on = object.data_on(index, generation, &self.volume_removals);
                 VolumePlacement { data_on, ..VolumePlacement::default() }
             };
             let VolumePlacement { data_on, blocked_reason, creates_volumes, .. } =
@@ -394,7 +394,7 @@ impl Controller {
             let key = ReplicaKey::new(&name.group, &name.name, index);
             // A replica that was assigned but never started may move to another node with this
             // change.
-            let has_started = object.data_on(index, generation).is_some();
+            let has_started = object.data_on(index, generation, &self.volume_removals).is_some();
             let gains_volumes = definitions.is_some_and(|(before, after)| {
                 has_named_volumes(after)
                     && (self.volumes.gains_volumes(&key, before, after)
@@ -446,7 +446,7 @@ impl Controller {
         let definition = object.definition(generation);
         let assigned = assignment.and_then(|it| it.node);
         let data_on = object
-            .data_on(index, generation)
+            .data_on(index, generation, &self.volume_removals)
             .or_else(|| self.read_data_on(&key, definition?, assigned))
             .or_else(|| self.outgrown_on(&key, assigned));
         if (gains_volumes || assignment.is_none_or(|it| it.node.is_none()))

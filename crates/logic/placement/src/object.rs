@@ -227,15 +227,21 @@ impl Object {
     }
 
     /// Returns the node that a replica's data pins it to under the given generation. A replica that
-    /// the rollout has not reached may have other volumes than the current definition.
-    pub(crate) fn data_on(&self, index: u32, generation: u64) -> Option<u64> {
+    /// the rollout has not reached may have other volumes than the current definition. `removals` has
+    /// the volumes that nodes have yet to delete.
+    pub(crate) fn data_on(
+        &self,
+        index: u32,
+        generation: u64,
+        removals: &BTreeSet<(u64, String)>,
+    ) -> Option<u64> {
         let definition = self.definition(generation)?;
         let known = self.locations.get(&index);
         // Older versions wrote no location record, so fall back to the container's node. Skip this
         // if the replica is known not to have used its volumes: the container is then from a
         // previous definition or never started.
         let is_unused = !self.assigned_unused_volumes(index).is_empty();
-        let container_on = || self.container_on(index, definition).filter(|_| !is_unused);
+        let container_on = || self.container_on(index, definition, removals).filter(|_| !is_unused);
         data_on(known, definition, container_on)
     }
 
@@ -299,7 +305,15 @@ impl Object {
 
     /// Returns a node that has a container of the replica with some of the definition's volumes,
     /// preferring the assigned node.
-    fn container_on(&self, index: u32, definition: &Definition) -> Option<u64> {
+    ///
+    /// A node that has yet to carry out a removal may still report the container of a deleted object
+    /// of this name. It counts only if this object's replica is assigned to it.
+    fn container_on(
+        &self,
+        index: u32,
+        definition: &Definition,
+        removals: &BTreeSet<(u64, String)>,
+    ) -> Option<u64> {
         let statuses = self.statuses.get(&index)?;
         let assigned = self.assignments.get(&index).and_then(|(it, _)| it.node);
         let current = self.current();
@@ -310,9 +324,14 @@ impl Object {
             }
             _ => true,
         };
+        let is_leftover = |id: u64| {
+            removals.iter().any(|(node, _)| *node == id)
+                && !self.own_assignments().any(|(at, (it, _))| *at == index && it.node == Some(id))
+        };
         let has_match = |id: &u64| {
             let observed = statuses.get(id).filter(|observed| observed.has_container);
             observed.is_some_and(|observed| has_volumes(observed.rollout.generation))
+                && !is_leftover(*id)
         };
         assigned.filter(has_match).or_else(|| statuses.keys().copied().find(has_match))
     }
