@@ -121,13 +121,9 @@ pub(super) async fn fail_over(
         }));
     }
 
-    let is_copied =
-        |volume: &VolumeView| sets.iter().any(|it| it.1.sources.contains(&volume.source));
-    let mut volumes = owners.iter().flat_map(|it| &it.volumes);
-    if sets.iter().any(|it| it.1.as_of != sets[0].1.as_of) || !volumes.all(is_copied) {
-        printer.note(format_args!(
-            "warning: the data of {project} will be of different moments, so one service may refer to what another lacks"
-        ));
+    let copies: Vec<&CopyView> = sets.iter().map(|it| &it.1).collect();
+    for warning in other_moments(project, &copies, owners.iter().flat_map(|it| &it.volumes)) {
+        printer.note(warning);
     }
     printer.note(format_args!(
         "warning: if its node is only cut off, {project} may still run and accept writes there; those stay in the old copy"
@@ -170,6 +166,68 @@ pub(super) async fn fail_over(
     Ok(DONE)
 }
 
+/// Names the data that will not be of one moment after a failover to these copies.
+fn other_moments<'a>(
+    project: &str,
+    copies: &[&CopyView],
+    volumes: impl Iterator<Item = &'a VolumeView>,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if copies.iter().any(|it| it.as_of != copies[0].as_of) {
+        let describe = |it: &&CopyView| format!("`{}` of {}", it.sources.join("`, `"), moment(it));
+        let parts: Vec<String> = copies.iter().map(describe).collect();
+        warnings.push(format!(
+            "warning: the standbys of {project} are of different moments ({}), so one service may refer to what another lacks",
+            parts.join("; ")
+        ));
+    }
+
+    for volume in volumes.filter(|it| !copies.iter().any(|copy| copy.sources.contains(&it.source)))
+    {
+        let why = if volume.origin == "image" {
+            "; only its image declares it, so the service needs its own `x-standby`"
+        } else {
+            ""
+        };
+        warnings.push(format!(
+            "warning: `{}` of {}/{} is not part of this failover, so it may not fit the other data{why}",
+            volume.mount_point, volume.group, volume.replica
+        ));
+    }
+    warnings
+}
+
 fn is_same_copy(a: &CopyView, b: &CopyView) -> bool {
     a.node_id == b.node_id && a.replica == b.replica && a.group == b.group
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::volume::owners::tests::volume;
+
+    fn standby(sources: &[&str], as_of: &str) -> CopyView {
+        let view = json!({"group": "shop", "replica": "shop-db-1", "sources": sources,
+            "nodeId": 2, "node": "n2", "state": "standby", "asOf": as_of});
+        serde_json::from_value(view).unwrap()
+    }
+
+    #[test]
+    fn a_failover_names_the_data_that_is_of_another_moment() {
+        let cache = VolumeView { origin: "image".to_owned(), ..volume("cache", "unnamed", 3) };
+        let volumes = [volume("db", "rows", 1), volume("web", "files", 1), cache];
+        let both = standby(&["files", "rows"], "2026-01-01T00:00:00Z");
+        assert_eq!(other_moments("shop", &[&both], volumes[..2].iter()), Vec::<String>::new());
+
+        let text = other_moments("shop", &[&both], volumes.iter()).concat();
+        assert!(text.contains("`/data` of shop/shop-cache-1 is not part of"), "{text}");
+        assert!(text.contains("only its image") && !text.contains("different moments"), "{text}");
+
+        let rows = standby(&["rows"], "2026-01-01T00:00:00Z");
+        let files = standby(&["files"], "2026-01-01T00:05:00Z");
+        let text = other_moments("shop", &[&rows, &files], volumes[..2].iter()).concat();
+        assert!(text.contains("different moments (`rows` of "), "{text}");
+    }
 }
