@@ -19,7 +19,6 @@ use smr_cli_runtime::{
     output::node_table,
     settings::Settings,
 };
-use smr_client::Client;
 use smr_model::{Availability, NodeRole};
 use smr_wire::{NodePatch, NodeView};
 

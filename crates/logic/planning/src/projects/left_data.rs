@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_keyspace::REPLICA_FILES;
 use smr_model::{
     Definition, DirectoryMount, DirectorySource, LocatedVolume, ObjectKey, ProjectDirectories,
     ReplicaKey, ReplicaVolumes, Spec, VolumeFacts, VolumeOrigin, full_image_name, is_same_path,
@@ -155,7 +156,7 @@ impl Planner<'_> {
     }
 
     /// Refuses a new service that looks like one of the `omitted` under another name, if it would not
-    /// have that one's volumes.
+    /// have that one's volumes, or what it has written to single files.
     pub(crate) fn check_renames(
         &self,
         definitions: &[Definition],
@@ -168,16 +169,28 @@ impl Planner<'_> {
         let stored: BTreeMap<_, _> =
             stored.objects.iter().map(|it| (it.key(), &it.definition)).collect();
 
+        let is_successor = |it: &Definition, old: &Definition| {
+            it.meta.group == old.meta.group
+                && !stored.contains_key(&it.key())
+                && has_image_of(it, old)
+        };
+
+        let records = self.scan(REPLICA_FILES.query())?;
+        for (replica, record, _) in REPLICA_FILES.readable(&records.kvs) {
+            let key = replica.object();
+            let is_left = record.has_writes && omitted.contains(&key);
+            let Some(old) = stored.get(&key).filter(|_| is_left) else { continue };
+
+            for definition in definitions.iter().filter(|it| is_successor(it, old)) {
+                check_written_files(old, definition)?;
+            }
+        }
+
         for (replica, known) in self.replica_volumes()? {
             let key = replica.object();
             let Some(old) = stored.get(&key).filter(|_| omitted.contains(&key)) else { continue };
-            let successors = definitions.iter().filter(|it| {
-                it.meta.group == key.group
-                    && !stored.contains_key(&it.key())
-                    && has_image_of(it, old)
-            });
 
-            for definition in successors {
+            for definition in definitions.iter().filter(|it| is_successor(it, old)) {
                 let Some(data) = lost_by_rename(old, &known, definition, definitions) else {
                     continue;
                 };
@@ -212,6 +225,27 @@ fn require_node(spec: &mut ContainersSpec, node: u64) {
 fn has_image_of(one: &Definition, other: &Definition) -> bool {
     matches!((&one.spec, &other.spec), (Spec::Containers(one, _), Spec::Containers(other, _))
         if full_image_name(&one.image) == full_image_name(&other.image))
+}
+
+/// Refuses a successor that mounts a file which the service `old` may have written to.
+fn check_written_files(old: &Definition, definition: &Definition) -> Result<(), Error> {
+    let lasting_paths = |it: &Definition| -> BTreeSet<String> {
+        let Spec::Containers(spec, _) = &it.spec else { return BTreeSet::new() };
+        let files = spec.resources.iter().filter(|file| file.keep_changes && !file.read_only);
+        files.map(|file| file.mount_point.clone()).collect()
+    };
+    let Some(path) = (&lasting_paths(old) & &lasting_paths(definition)).pop_first() else {
+        return Ok(());
+    };
+
+    let (old, new) = (old.key().short(), definition.key().short());
+    let message = format!(
+        "`{new}` would replace `{old}` without what that has written to files like `{path}`"
+    );
+    let hint = format!(
+        "keep the name, or copy them into the project with `smrctl cp`, and run `smrctl remove {old}` first"
+    );
+    Err(Error::invalid(&definition.key(), "meta.name", message, hint))
 }
 
 /// Returns a volume of the service `old` that `definition` would replace by one of its own.

@@ -75,6 +75,23 @@ fn an_apply_names_its_changes_and_losses_once_and_without_values() {
 }
 
 #[test]
+fn a_service_that_has_written_to_a_mounted_file_keeps_its_name() {
+    let fields = "image: blog, resources: [{group: deploy, name: f, key: a, mountPoint: /a, keepChanges: true}]";
+    let mut map = Map::default();
+    apply(&mut map, &project("", &[("web", fields)]));
+    let renamed = project("", &[("site", fields)]);
+    map.plan_request(&renamed).unwrap();
+
+    let record = smr_model::FileRecord { has_writes: true, ..Default::default() };
+    let row = smr_keyspace::REPLICA_FILES.key(smr_model::ReplicaKey::new("deploy", "web", 1));
+    let mut written = smr_planning::TxnPart::default();
+    written.ops.push(row.put(&record));
+    assert!(map.commit(vec![written]));
+
+    assert!(refusal(&map, &renamed).contains("without what that has written to files like `/a`"));
+}
+
+#[test]
 fn an_edit_in_the_cluster_is_lost_only_if_the_file_lacks_it() {
     let mut map = blog();
     let edited = "image: blog, routes: [blog.test], envs: [PASSWORD=changed], replicas: 3";
