@@ -2,7 +2,7 @@
 #
 # Each Rust release adds lints, and warnings are errors in CI, so a floating compiler would fail an unchanged
 # commit. There is no `rust-toolchain.toml`, because it would make every checkout download this version.
-pinned_rust=1.95.0
+pinned_rust=1.100.1
 
 has_pinned_rust() {
     rustc --version | grep -qF "rustc $pinned_rust " && cargo fmt --version && cargo clippy --version

@@ -1,7 +1,7 @@
 //! `cargo xtask released`: builds the binaries of earlier releases from the repository's history.
 //!
-//! Each is built once and cached. It shares nearly all dependencies with the current binary, so both
-//! are built in the same directory with the same features.
+//! Each is built once and cached. Both it and the current binary are built in the same directory with the
+//! same features, so that they share the dependencies whose versions have not changed.
 
 use std::{
     fs,

@@ -11,7 +11,7 @@ const WORDS: &[(&str, &str)] = &[
     ("Instant::now", "reads a clock"),
     ("SystemTime::now", "reads a clock"),
     ("Timestamp::now", "reads a clock"),
-    ("Zoned::now", "reads a clock"),
+    ("ZonedDateTime::now", "reads a clock"),
     ("std::fs", "touches files"),
     ("fs::read", "touches files"),
     ("fs::write", "touches files"),

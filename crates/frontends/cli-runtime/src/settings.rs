@@ -272,7 +272,7 @@ impl FromStr for Since {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let age = duration(text).map(Self::Ago);
-        age.or_else(|| past_time(text, &jiff::Zoned::now()).map(Self::At)).ok_or_else(|| {
+        age.or_else(|| past_time(text, &jiff::ZonedDateTime::now()).map(Self::At)).ok_or_else(|| {
             "expected an age such as `10m` or a time such as `03:15` or `2026-01-31T10:00:00Z`"
                 .into()
         })
@@ -280,7 +280,7 @@ impl FromStr for Since {
 }
 
 /// Parses a time. Without an offset it is local, and without a date it is the latest that is past.
-fn past_time(text: &str, now: &jiff::Zoned) -> Option<Timestamp> {
+fn past_time(text: &str, now: &jiff::ZonedDateTime) -> Option<Timestamp> {
     let local = || {
         let time = text.parse().ok().or_else(|| {
             let time = text.parse::<jiff::civil::Time>().ok().filter(|_| text.contains(':'))?;

@@ -245,7 +245,7 @@ async fn show(
 
 /// Formats a time of the last days, in the user's time zone.
 pub(crate) fn local_time(time: Timestamp) -> String {
-    time.to_zoned(TimeZone::system()).strftime("%b %d %H:%M:%S").to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime("%b %d %H:%M:%S").to_string()
 }
 
 /// Returns the shortest name of an event's subject.

@@ -146,7 +146,7 @@ fn past_row(name: String, periods: &[UsagePeriod], sort: TopSort) -> (Reverse<u6
     let clock = |time| {
         Timestamp::from_second(time)
             .unwrap_or_default()
-            .to_zoned(TimeZone::system())
+            .to_zoned_datetime(TimeZone::system())
             .strftime("%H:%M")
             .to_string()
     };

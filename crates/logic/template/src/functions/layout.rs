@@ -1,6 +1,6 @@
 //! Go's reference-time layouts: `Mon Jan 2 15:04:05 MST 2006`.
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 
 const MONTHS: [&str; 12] = [
     "January",
@@ -92,7 +92,7 @@ enum Element {
 }
 
 /// Formats `time` as Go's `Time.Format(layout)` does.
-pub(super) fn format(layout: &str, time: &Zoned) -> String {
+pub(super) fn format(layout: &str, time: &ZonedDateTime) -> String {
     let mut result = String::with_capacity(layout.len() + 16);
     let mut rest = layout;
     while let Some(character) = rest.chars().next() {
@@ -133,7 +133,7 @@ fn fraction(rest: &str, element: Element) -> Option<(Element, usize)> {
     is_complete.then_some((element, length + 1))
 }
 
-fn write(result: &mut String, element: Element, length: usize, time: &Zoned) {
+fn write(result: &mut String, element: Element, length: usize, time: &ZonedDateTime) {
     let month = MONTHS[usize::from(time.month().unsigned_abs()) - 1];
     let weekday = DAYS[usize::from(time.weekday().to_monday_zero_offset().unsigned_abs())];
     let hour12 = match time.hour() % 12 {
@@ -177,7 +177,7 @@ fn write(result: &mut String, element: Element, length: usize, time: &Zoned) {
     result.push_str(&part);
 }
 
-fn zone_name(time: &Zoned) -> String {
+fn zone_name(time: &ZonedDateTime) -> String {
     if time.offset().seconds() == 0 && time.time_zone().iana_name().is_none_or(|name| name == "UTC")
     {
         return "UTC".to_owned();
@@ -186,7 +186,7 @@ fn zone_name(time: &Zoned) -> String {
     if name.starts_with(['+', '-']) { offset(time, false, 2) } else { name }
 }
 
-fn offset(time: &Zoned, colons: bool, fields: usize) -> String {
+fn offset(time: &ZonedDateTime, colons: bool, fields: usize) -> String {
     let seconds = time.offset().seconds();
     let sign = if seconds < 0 { '-' } else { '+' };
     let seconds = seconds.unsigned_abs();

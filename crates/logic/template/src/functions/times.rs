@@ -5,7 +5,7 @@
 
 use gotmpl::Value;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 use super::layout::format;
 use super::{Failure, Function, Outcome, argument_error, exactly, string, text, wrong_type};
@@ -15,7 +15,7 @@ const GO_FORM: &str = "2006-01-02 15:04:05.999999999 -0700 MST";
 
 pub(super) const FUNCTIONS: &[Function] = &[
     exactly("now", 0, |environment, _| {
-        string(format(GO_FORM, &environment.now.to_zoned(TimeZone::UTC)))
+        string(format(GO_FORM, &environment.now.to_zoned_datetime(TimeZone::UTC)))
     }),
     exactly("date", 2, |_, a| string(format(text(a, 0)?, &time(a, 1)?))),
     exactly("dateInZone", 3, |_, a| {
@@ -29,10 +29,10 @@ fn unix_epoch(_: &super::Environment, arguments: &[Value]) -> Outcome {
     Ok(Value::Int(time(arguments, 0)?.timestamp().as_second()))
 }
 
-fn time(arguments: &[Value], index: usize) -> Result<Zoned, Failure> {
+fn time(arguments: &[Value], index: usize) -> Result<ZonedDateTime, Failure> {
     match &arguments[index] {
         Value::Int(seconds) => Timestamp::from_second(*seconds)
-            .map(|time| time.to_zoned(TimeZone::UTC))
+            .map(|time| time.to_zoned_datetime(TimeZone::UTC))
             .map_err(|_| argument_error("the Unix time is out of range")),
         Value::String(text) => parse(text).ok_or_else(|| {
             argument_error(format!(
@@ -45,7 +45,7 @@ fn time(arguments: &[Value], index: usize) -> Result<Zoned, Failure> {
 }
 
 /// Parses a time in Go's format or in RFC 3339.
-fn parse(text: &str) -> Option<Zoned> {
+fn parse(text: &str) -> Option<ZonedDateTime> {
     let mut parts = text.split_ascii_whitespace();
     let first = parts.next()?;
     let (instant, offset) = match (parts.next(), parts.next()) {
@@ -61,7 +61,7 @@ fn parse(text: &str) -> Option<Zoned> {
     };
     let zone = fixed(&offset)?;
     let civil: jiff::civil::DateTime = instant.parse().ok()?;
-    civil.to_zoned(zone).ok()
+    civil.to_zoned_datetime(zone).ok()
 }
 
 /// Parses a fixed offset: `+02:00`, `-0730` or `+02`.

@@ -13,9 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use smr_values::quantity::GoDuration;
 
-/// Another name of `@daily`, which the library lacks.
-const MIDNIGHT: &str = "@midnight";
-
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -137,11 +134,10 @@ impl Schedule {
             return Ok(Calendar(DueTimes::Every(interval.as_secs().max(1) as i64)));
         }
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-        let expression = if self.cron == MIDNIGHT { "@daily" } else { &self.cron };
         let cron = parser
             .sloppy_ranges(true)
             .build()
-            .parse(expression)
+            .parse(&self.cron)
             .map_err(|it| CalendarError::Cron(it.to_string()))?;
         let zone = match self.time_zone.as_str() {
             "" => TimeZone::UTC,
@@ -170,7 +166,7 @@ impl Calendar {
                 return Timestamp::from_second((time.as_second() / seconds + 1) * seconds).ok();
             }
         };
-        let whole = Timestamp::from_second(time.as_second()).ok()?.to_zoned(zone.clone());
+        let whole = Timestamp::from_second(time.as_second()).ok()?.to_zoned_datetime(zone.clone());
         let next = cron.find_next_occurrence(&whole, false).ok()?.timestamp();
         Some(next).filter(|next| *next > time)
     }
@@ -195,7 +191,7 @@ fn has_a_day(cron: &Cron) -> bool {
 fn next_fixed_time(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
     let whole = Timestamp::from_second(after.as_second()).ok()?;
     // UTC has no clock changes, so it stands for the wall clock.
-    let mut wall_clock = zone.to_datetime(whole).to_zoned(TimeZone::UTC).ok()?;
+    let mut wall_clock = zone.to_datetime(whole).to_zoned_datetime(TimeZone::UTC).ok()?;
     loop {
         wall_clock = cron.find_next_occurrence(&wall_clock, false).ok()?;
         let candidates = zone.to_ambiguous_timestamp(wall_clock.datetime());
