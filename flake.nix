@@ -33,11 +33,7 @@
       devShells = forEachSystem (pkgs: {
         default = pkgs.mkShell {
           inputsFrom = [ self.packages.${pkgs.stdenv.hostPlatform.system}.smr ];
-          packages = [
-            pkgs.cargo-nextest
-            pkgs.clippy
-            pkgs.rustfmt
-          ];
+          packages = [ pkgs.cargo-nextest ] ++ (pkgs.callPackage ./nix/rust.nix { }).tools;
         };
       });
 

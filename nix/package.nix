@@ -2,15 +2,16 @@
 {
   lib,
   stdenv,
-  rustPlatform,
+  callPackage,
   installShellFiles,
   # What `smr version` shows; the source has no `.git`.
   commit ? "",
 }:
 let
   inherit (lib.importTOML ../Cargo.toml) workspace;
+  rust = callPackage ./rust.nix { };
 in
-rustPlatform.buildRustPackage {
+rust.rustPlatform.buildRustPackage {
   pname = "smr";
   inherit (workspace.package) version;
 
@@ -30,6 +31,8 @@ rustPlatform.buildRustPackage {
   cargoLock.lockFile = ../Cargo.lock;
   cargoBuildFlags = [ "--package=smr" ];
   env.SMR_BUILD_COMMIT = commit;
+  # nixpkgs tests its cargo-auditable only with its own Cargo.
+  ${if rust.isOfficial then "auditable" else null} = false;
 
   # Most tests want a Docker engine, which a build has not; `cargo xtask test` runs them all.
   doCheck = false;

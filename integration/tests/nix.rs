@@ -203,6 +203,25 @@ fn the_flake_has_its_outputs_and_its_test_machines_are_valid_configurations() {
     }
 }
 
+/// Also fails if `rust-version` is raised above the release that `nix/rust.nix` pins.
+#[test]
+fn the_official_rust_replaces_one_that_is_too_old() {
+    let Some(nix) = Nix::require() else { return };
+    let rust = |overrides: &str| nix.evaluate(&format!("rustWith {{ {overrides} }}"));
+    assert_eq!(rust(r#"required = "1.100"; rustc.version = "1.100.0";"#).unwrap(), "nixpkgs");
+
+    let old = r#"rustc.version = "1.94.0";"#;
+    let url = rust(old).unwrap();
+    assert!(url.as_str().unwrap().ends_with("-x86_64-unknown-linux-gnu.tar.xz"), "{url}");
+
+    let cross = r#"stdenv.buildPlatform.config = "x86_64-unknown-linux-gnu";
+        stdenv.hostPlatform.config = "aarch64-unknown-linux-gnu";"#;
+    for unserved in [cross, r#"required = "1.999";"#] {
+        let error = rust(&format!("{old} {unserved}")).unwrap_err();
+        assert!(error.contains("Build smr with a newer nixpkgs"), "{error}");
+    }
+}
+
 /// A Nix build sees only the files listed in `nix/package.nix`.
 #[test]
 fn the_package_is_built_from_every_file_that_the_program_includes() {

@@ -57,6 +57,9 @@ in
       smr = outputs;
     }).nixosConfigurations;
 
+  # Where the compiler comes from, with these arguments in place of those of nixpkgs.
+  rustWith = overrides: (pkgs.callPackage ../../../nix/rust.nix overrides).rustPlatform.rustc.src.url or "nixpkgs";
+
   configurations = builtins.mapAttrs (_: evaluate) (import ./configurations.nix);
   mistakes = builtins.mapAttrs (_: evaluate) (import ./mistakes.nix);
 

@@ -43,8 +43,18 @@ let
 
     stdenv.buildPlatform.canExecute = _: true;
     stdenv.hostPlatform.system = "x86_64-linux";
+    stdenv.hostPlatform.config = "x86_64-unknown-linux-gnu";
+    stdenv.buildPlatform.config = "x86_64-unknown-linux-gnu";
 
+    # That of NixOS 26.05.
+    rustc.version = "1.95.0";
     rustPlatform.buildRustPackage = built;
+    makeRustPlatform = toolchain: pkgs.rustPlatform // toolchain;
+    fetchurl = file: file;
+    buildPackages.path = "/nixpkgs";
+    buildPackages.callPackage =
+      _: release: lib.genAttrs [ "cargo" "rustc" "rustc-unwrapped" ] (name: built (release // { inherit name; }));
+
     mkShell = attributes: built ({ name = "shell"; } // attributes);
     dockerTools.buildImage = built;
     dockerTools.buildLayeredImage = built;
