@@ -22,4 +22,6 @@ jobs:
         with:
           # Upgrade tests build earlier releases from the history.
           fetch-depth: 0
+      - uses: actions/setup-node@v6
+        with: {node-version: 26}
       - run: git config --global --add safe.directory "$PWD" && .ci/run

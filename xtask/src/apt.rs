@@ -81,9 +81,6 @@ const TESTS: &[Tool] = &[
     ("strace", "strace"),
     ("unzip", "unzip"),
     ("zstd", "zstd"),
-    ("node", "nodejs"),
-    ("tsc", "node-typescript"),
-    ("eslint", "eslint"),
     ("script", "bsdutils"),
     ("/usr/lib/python3/dist-packages/docker", "python3-docker"),
 ];

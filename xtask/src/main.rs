@@ -24,6 +24,7 @@ mod install_script;
 mod integration_tests;
 mod licences;
 mod macos;
+mod npm;
 mod options;
 mod paths;
 mod program;
@@ -84,7 +85,7 @@ Developer commands; run as `cargo xtask COMMAND`.
   bench NAME           one benchmark of docs/dev/benchmarks.md: ratios against a peer, or bounds, in one run
   bench all [--resume] all of them with the release binary; rewrites that page's tables and the README's figures
 
-`up` and `test` install missing Debian packages (Docker among them), which needs root.
+`up` and `test` install missing Debian packages (Docker among them), which needs root. `test` also needs Node.js 26.
 Environment: SMR_TARGET_DIR (build folder for `test`), SMR_CACHE (images and packages, ~/.cache/smr).";
 
 fn main() -> ExitCode {

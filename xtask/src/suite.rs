@@ -20,7 +20,7 @@ use self::{
     runner::{Run, Runner, in_ci, make, target_dir},
 };
 use crate::{
-    apt, released,
+    apt, npm, released,
     run::{output, say},
 };
 
@@ -44,6 +44,7 @@ pub(crate) fn test(words: &[&str]) -> Result<()> {
 /// remaining steps.
 fn main_tests(suite: &mut Suite) -> Option<()> {
     suite.step("format", make(&["fmt", "--all", "--check"]));
+    suite.attempt("JavaScript tools", npm::ensure_packages);
     let (runner, prepared) = build(suite, prepare::prepare_main_flows)?;
     let lab = prepared.and_then(|()| Lab::start());
     if let Err(error) = &lab {

@@ -70,7 +70,8 @@ fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
             let path = entry.path();
             let name = entry.file_name();
             if path.is_dir() {
-                if name != "target" && !name.to_string_lossy().starts_with('.') {
+                let is_output = name == "target" || name == "node_modules";
+                if !is_output && !name.to_string_lossy().starts_with('.') {
                     folders.push(path);
                 }
             } else if path.extension().is_some_and(|it| it == extension) {

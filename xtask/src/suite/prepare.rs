@@ -8,7 +8,7 @@ use smr_integration::{
     vm::{self, Kernel, Release},
 };
 
-use crate::{apt, run::say};
+use crate::{apt, npm, run::say};
 
 /// Installs packages and caches what the main flows need, because a lab has no network access.
 pub(super) fn prepare_main_flows() -> Result<()> {
@@ -34,6 +34,7 @@ pub(super) fn prepare_long_tests() -> Result<()> {
 
 /// Caches all that any test needs, including virtual machines.
 pub(crate) fn prepare() -> Result<()> {
+    npm::ensure_packages()?;
     prepare_main_flows()?;
     prepare_large_images()?;
     // Tests package the binaries of releases.

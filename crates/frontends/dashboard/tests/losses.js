@@ -1,13 +1,9 @@
 // Tests that the pages show what a change takes away; `modules.rs` runs them. A page returns its
 // elements as data, so it needs only a few of the browser's globals.
 
-/* global globalThis */
-
 import assert from "node:assert/strict";
-import { webcrypto } from "node:crypto";
 import { test } from "node:test";
 
-globalThis.crypto ??= webcrypto;
 const browser = {
   location: new URL("http://dashboard.test/prod/gitops"),
   localStorage: { getItem: () => "" },
@@ -21,9 +17,9 @@ for (const [name, value] of Object.entries(browser)) {
   Object.defineProperty(globalThis, name, { value });
 }
 
-const { lists, onChange, versions } = await import("./store.js");
-const { gitops } = await import("./pages/gitops.js");
-const { editor } = await import("./pages/object.js");
+const { lists, onChange, versions } = await import("../assets/store.js");
+const { gitops } = await import("../assets/pages/gitops.js");
+const { editor } = await import("../assets/pages/object.js");
 
 const elements = (page) =>
   [page].flat(9).filter(Boolean).flatMap((it) => [it, ...elements(it.children)]);

@@ -3,13 +3,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { path, read, withQuery } from "./address.js";
-import { points, processors, together } from "./curve.js";
-import { alertState, certificateState, delivery, needs, uncertainty } from "./health.js";
-import { pattern, plain } from "./log.js";
-import { canScale, gitopsTree, lineChanges, matches, natural, nodeState, ranges, reuse, size, splitAtCode, streamProblem, withAbove, workloadState, workloads } from "./model.js";
-import { condensed, incidents, lines } from "./past.js";
-import { portText, publishedPorts, routeUrl } from "./published.js";
+import { path, read, withQuery } from "../assets/address.js";
+import { points, processors, together } from "../assets/curve.js";
+import { alertState, certificateState, delivery, needs, uncertainty } from "../assets/health.js";
+import { pattern, plain } from "../assets/log.js";
+import { canScale, gitopsTree, lineChanges, matches, natural, nodeState, ranges, reuse, size, splitAtCode, streamProblem, withAbove, workloadState, workloads } from "../assets/model.js";
+import { condensed, incidents, lines } from "../assets/past.js";
+import { portText, publishedPorts, routeUrl } from "../assets/published.js";
 
 const NOW = Date.parse("2026-01-31T10:00:00Z");
 const before = (seconds) => new Date(NOW - seconds * 1000).toISOString();

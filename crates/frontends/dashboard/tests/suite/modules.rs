@@ -23,23 +23,6 @@ fn javascript_module_tests_pass() {
     if !smr_testkit::require_programs(&["node"]) {
         return;
     }
-    let crate_dir = Path::new(".");
-    // Node.js treats a file as a module based on the adjacent `package.json`.
-    let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join("package.json"), "{\"type\":\"module\"}").unwrap();
-    for folder in ["", "pages"] {
-        let target = dir.path().join(folder);
-        fs::create_dir_all(&target).unwrap();
-        for entry in fs::read_dir(crate_dir.join("assets").join(folder)).unwrap().flatten() {
-            if entry.path().extension().is_some_and(|it| it == "js") {
-                fs::copy(entry.path(), target.join(entry.file_name())).unwrap();
-            }
-        }
-    }
-    for name in ["modules", "losses"] {
-        let source = crate_dir.join(format!("tests/{name}.js"));
-        fs::copy(source, dir.path().join(format!("{name}.test.js"))).unwrap();
-    }
-    let output = Command::new("node").arg("--test").current_dir(dir.path()).output().unwrap();
+    let output = Command::new("node").args(["--test", "tests/*.js"]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }

@@ -2,7 +2,7 @@
 //! generated from the OpenAPI document, and the TypeScript compiler checks the modules against it
 //! if it is installed.
 
-use std::{collections::BTreeMap, fmt::Write as _, fs, path::Path, process::Command};
+use std::{collections::BTreeMap, fmt::Write as _, fs, path::Path};
 
 use serde_json::Value;
 
@@ -98,27 +98,12 @@ fn the_types_of_the_pages_are_up_to_date() {
 
 #[test]
 fn pages_use_fields_that_the_api_has() {
-    if !smr_testkit::require_programs(&["tsc"]) {
-        return;
-    }
-    // Debian's compiler only recognises `@` tags at the start of a comment, so check a copy that
-    // has them there.
-    let text_before = smr_model::pattern::trusted_regex(r"/\*\* [^@*]* @");
-    let crate_dir = Path::new(".");
-    let copy = tempfile::tempdir().unwrap();
-    for folder in ["assets", "assets/pages", "types"] {
-        fs::create_dir(copy.path().join(folder)).unwrap();
-        for entry in fs::read_dir(crate_dir.join(folder)).unwrap().flatten() {
-            let Ok(text) = fs::read_to_string(entry.path()) else { continue };
-            let text = text_before.replace_all(&text, "/** @");
-            fs::write(copy.path().join(folder).join(entry.file_name()), &*text).unwrap();
-        }
-    }
-    fs::copy(crate_dir.join("jsconfig.json"), copy.path().join("jsconfig.json")).unwrap();
-    let output = Command::new("tsc")
-        .args(["--pretty", "false", "--project", "jsconfig.json"])
-        .current_dir(copy.path())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    let Some(mut tsc) = crate::npm_tool("tsc") else { return };
+    let output = tsc.args(["--pretty", "false", "--project", "jsconfig.json"]).output().unwrap();
+    assert!(
+        output.status.success(),
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
