@@ -21,7 +21,9 @@ rust.rustPlatform.buildRustPackage {
     fileset = lib.fileset.unions [
       ../Cargo.lock
       ../Cargo.toml
-      ../crates
+      (lib.fileset.difference ../crates (
+        lib.fileset.maybeMissing ../crates/frontends/dashboard/node_modules
+      ))
       ../docs/man
       ../integration
       ../packaging

@@ -167,7 +167,7 @@ impl State {
     /// Returns 64 hexadecimal digits that no engine has used.
     fn new_id(&mut self) -> String {
         self.last_number += 1;
-        format!("{:x}", Sha256::digest(format!("{} {}", self.dir.display(), self.last_number)))
+        hex::encode(Sha256::digest(format!("{} {}", self.dir.display(), self.last_number)))
     }
 
     fn record(&mut self, kind: &str, action: &str, id: &str, attributes: Value) {

@@ -1,6 +1,6 @@
 //! Creation of SOPS-encrypted files with test values.
 
-use aes_gcm::{AeadInPlace as _, AesGcm, KeyInit as _, aead::consts::U32, aes::Aes256};
+use aes_gcm::{AeadInOut as _, AesGcm, KeyInit as _, aead::consts::U32, aes::Aes256};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use sha2::{Digest as _, Sha256, Sha512};
 
@@ -31,7 +31,7 @@ pub fn sops_encrypt(text: &str, values: &[(&str, &str)]) -> String {
     }
     let begin = MADE.find("    age:").expect("the fixture has an `age` field");
     let end = MADE.find("    lastmodified").expect("the fixture has a `lastmodified` field");
-    let digest = seal(&format!("{:X}", digest.finalize()), WRITTEN_AT);
+    let digest = seal(&hex::encode_upper(digest.finalize()), WRITTEN_AT);
     format!(
         "{text}sops:\n{}    lastmodified: \"{WRITTEN_AT}\"\n    mac: {digest}\n    mac_only_encrypted: true\n    \
          encrypted_comment_regex: secret\n",
@@ -43,7 +43,8 @@ fn seal(value: &str, place: &str) -> String {
     let nonce = [7; 32];
     let mut bytes = value.as_bytes().to_vec();
     let cipher = AesGcm::<Aes256, U32>::new(&DATA_KEY.into());
-    let tag = cipher.encrypt_in_place_detached(&nonce.into(), place.as_bytes(), &mut bytes);
+    let tag =
+        cipher.encrypt_inout_detached(&nonce.into(), place.as_bytes(), bytes.as_mut_slice().into());
     let [data, nonce, tag] =
         [&bytes[..], &nonce, &tag.expect("the value is within the size limit of AES-GCM")]
             .map(|bytes| STANDARD.encode(bytes));

@@ -61,7 +61,7 @@ fn ask(node: &ReleasedDataNode) -> (Answers, Shapes) {
     let reveal = |name: &str| format!("get {name} --reveal --output json");
     let objects: Vec<String> = names.lines().map(reveal).collect();
     let stored = STORED.iter().copied().chain(objects.iter().map(String::as_str));
-    let stored = stored.chain(Some(MORTAL).filter(|_| !node.is_late()));
+    let stored = stored.chain((!node.is_late()).then_some(MORTAL));
     let mut stored = node.answers(stored);
     // The text of a warning may change, and names the file by its path in this checkout.
     let warnings =

@@ -36,7 +36,7 @@ pub(crate) struct Server {
 }
 
 fn digest(bytes: impl AsRef<[u8]>) -> String {
-    format!("sha256:{:x}", Sha256::digest(bytes))
+    format!("sha256:{}", hex::encode(Sha256::digest(bytes)))
 }
 
 impl Registry {

@@ -59,7 +59,7 @@ impl Sequence {
 
     /// Returns `seed-N`, or a hash of a sequence that was not generated.
     pub fn name(&self) -> String {
-        let hash = || format!("{:.8x}", Sha256::digest(self.to_string()));
+        let hash = || hex::encode(&Sha256::digest(self.to_string())[..4]);
         self.seed.map_or_else(hash, |seed| format!("seed-{seed}"))
     }
 

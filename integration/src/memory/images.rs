@@ -28,8 +28,8 @@ pub(super) struct Image {
 
 impl Image {
     fn new(repository: Option<&str>, config: Value) -> Self {
-        let id = format!("sha256:{:x}", Sha256::digest(config.to_string()));
-        let digest = format!("sha256:{:x}", Sha256::digest(&id));
+        let id = format!("sha256:{}", hex::encode(Sha256::digest(config.to_string())));
+        let digest = format!("sha256:{}", hex::encode(Sha256::digest(&id)));
         Self { id, repository: repository.map(str::to_owned), digest, config }
     }
 }

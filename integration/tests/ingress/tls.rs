@@ -26,7 +26,7 @@ impl TlsClient {
         });
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(root.as_bytes()).unwrap()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = smr_pki::provider();
         let config =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         Self(Arc::new(config.unwrap().with_root_certificates(roots).with_no_client_auth()))

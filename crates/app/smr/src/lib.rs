@@ -27,7 +27,7 @@ pub fn run(version: &'static str) -> ExitCode {
     // Do this first: if this version is on trial, any failure below rolls back to the previous one.
     let trial = smr_node::Trial::begin();
     // All TLS libraries use this process-wide crypto provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    smr_pki::install_provider();
     let hooks = Hooks {
         start: |config| {
             #[cfg(all(target_os = "linux", target_env = "gnu"))]

@@ -177,7 +177,7 @@ impl Client {
     /// When the HTTP client cannot be initialised.
     pub fn in_process(url: &str, connect: Connect, options: Options) -> Result<Self, Error> {
         // This HTTP client only builds requests. With no trusted roots, it could not send any.
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = smr_pki::provider();
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|err| transport_error(url, err.into(), true))?

@@ -15,13 +15,16 @@ use netlink_packet_sock_diag::{
     constants::{AF_INET, AF_INET6, IPPROTO_TCP, TCP_ESTABLISHED},
     inet::{ExtensionFlags, InetRequest, InetResponseHeader, SocketId, StateFlags},
 };
-use netlink_sys::{Socket, protocols::NETLINK_SOCK_DIAG};
+use netlink_sys::Socket;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
 };
 use tonic::transport::server::Connected;
+
+/// The netlink family for socket diagnostics.
+const NETLINK_SOCK_DIAG: i32 = 4;
 
 /// A connection with its permits: one for the overall limit, and one for the limit on unprivileged
 /// users.
@@ -143,7 +146,7 @@ fn socket(from: SocketAddr, to: SocketAddr) -> io::Result<Option<InetResponseHea
     let mut bytes = vec![0; request.buffer_len()];
     request.serialize(&mut bytes);
     // The kernel answers before `send` returns.
-    let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
+    let socket = Socket::new(NETLINK_SOCK_DIAG)?;
     socket.bind_auto()?;
     socket.connect(&netlink_sys::SocketAddr::new(0, 0))?;
     socket.send(&bytes, 0)?;

@@ -207,7 +207,9 @@ impl Manager for Link {
             let reply = self.call(&Request::Claim(replica.clone(), claims.to_vec())).await;
             match reply.map_err(smr_control::Error::from)? {
                 Reply::Done { .. } => Ok(()),
-                Reply::Elsewhere(volume, on) => Err(ClaimError::Elsewhere { volume, on }),
+                Reply::Elsewhere(volume, on) => {
+                    Err(ClaimError::Elsewhere { volume: Box::new(volume), on })
+                }
                 Reply::Reassigned => Err(ClaimError::Reassigned),
                 _ => Err(smr_control::Error::from(Error::BadMessage).into()),
             }

@@ -76,7 +76,7 @@ pub(crate) struct Status {
 }
 
 pub(crate) fn encode_frame(frame: &Frame) -> Vec<u8> {
-    postcard::to_stdvec(frame).expect("a frame always serializes")
+    postcard::to_vec(frame).expect("a frame always serializes")
 }
 
 /// Returns a frame after its length, as the feed has it.

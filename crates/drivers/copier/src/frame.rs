@@ -83,7 +83,7 @@ fn checksum(header: &[u8], data: &[u8]) -> u32 {
 
 impl Frame {
     pub(crate) fn write(&self, data: &[u8], output: &mut dyn Write) -> io::Result<()> {
-        let header = postcard::to_stdvec(self).map_err(io::Error::other)?;
+        let header = postcard::to_vec(self).map_err(io::Error::other)?;
         if header.len() > MAX_BYTES {
             return Err(too_many_attributes());
         }

@@ -76,7 +76,7 @@ impl Files {
     }
 
     fn save(&self, state: &State) -> io::Result<()> {
-        fs::write(&self.state, postcard::to_stdvec(state).map_err(io::Error::other)?)
+        fs::write(&self.state, postcard::to_vec(state).map_err(io::Error::other)?)
     }
 }
 

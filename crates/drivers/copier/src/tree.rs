@@ -193,8 +193,8 @@ pub(crate) fn digest<'a>(entries: impl IntoIterator<Item = (&'a Name, &'a Entry)
     let (mut context, mut bytes) = (Context::new(&SHA256), Vec::new());
     for (name, Entry { kind, size, attributes, .. }) in entries {
         bytes.clear();
-        bytes =
-            postcard::to_extend(&(name.len(), kind, size, attributes), bytes).unwrap_or_default();
+        postcard::to_extend(&(name.len(), kind, size, attributes), &mut bytes)
+            .expect("numbers always serialize");
         bytes.extend_from_slice(name);
         context.update(&bytes);
     }

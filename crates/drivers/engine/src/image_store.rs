@@ -30,7 +30,7 @@ impl ImageContent {
     /// not depend on the time of the build or on the image store.
     pub fn content_digest(&self) -> String {
         let content = serde_json::json!([self.arch, self.layers, self.configuration]);
-        format!("sha256:{:x}", Sha256::digest(content.to_string()))
+        format!("sha256:{}", hex::encode(Sha256::digest(content.to_string())))
     }
 }
 

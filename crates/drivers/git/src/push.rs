@@ -48,7 +48,7 @@ impl Repository {
                 Ok(0o100_755) => FileMode::BlobExecutable,
                 _ => FileMode::Blob,
             };
-            update.upsert(change.path.as_str(), self.inner.blob(&change.bytes)?, mode);
+            update.upsert(change.path.as_str(), self.inner.blob(&change.bytes)?, mode)?;
         }
         let tree = self.inner.find_tree(update.create_updated(&self.inner, &tree)?)?;
         let signature = Signature::now(&author.name, &author.email)?;

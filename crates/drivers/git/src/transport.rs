@@ -76,25 +76,24 @@ pub(crate) fn prepare() -> Result<(), Error> {
     LIBRARY.as_ref().copied().map_err(|error| Error::Git(error.message().to_owned()))
 }
 
+fn open_transport<'r>(remote: &'r git2::Remote<'_>) -> Result<Transport<'r>, git2::Error> {
+    let number = remote.url()?.rsplit('/').next().and_then(|it| it.parse::<u64>().ok());
+    let sessions = SESSIONS.lock().unwrap_or_else(PoisonError::into_inner);
+    let session = number.and_then(|number| sessions.get(&number)).map(Arc::clone);
+    let session = session.ok_or_else(|| git2::Error::from_str("the session is closed"))?;
+    let is_rpc = matches!(session.source.address.scheme, Scheme::Http | Scheme::Https);
+    Transport::smart(remote, is_rpc, Subtransport(session))
+}
+
 #[expect(
     unsafe_code,
     reason = "sets libgit2 options; `LIBRARY` ensures that this runs once, before any use"
 )]
 fn set_up() -> Result<(), git2::Error> {
-    let factory = |remote: &git2::Remote<'_>| {
-        let number = remote.url()?.rsplit('/').next().and_then(|it| it.parse::<u64>().ok());
-        let sessions = SESSIONS.lock().unwrap_or_else(PoisonError::into_inner);
-        let session = number.and_then(|number| sessions.get(&number)).map(Arc::clone);
-        let session = session.ok_or_else(|| git2::Error::from_str("the session is closed"))?;
-        let is_rpc = matches!(session.source.address.scheme, Scheme::Http | Scheme::Https);
-        Transport::smart(remote, is_rpc, Subtransport(session))
-    };
     unsafe {
-        git2::transport::register(URL_SCHEME, factory)?;
+        git2::transport::register(URL_SCHEME, open_transport)?;
         // Ignore the host's Git configuration: it is not meant for the cluster.
-        for level in
-            [ConfigLevel::Global, ConfigLevel::XDG, ConfigLevel::System, ConfigLevel::ProgramData]
-        {
+        for level in [ConfigLevel::Global, ConfigLevel::XDG, ConfigLevel::System] {
             git2::opts::set_search_path(level, "")?;
         }
         // Nothing in a repository is executed, so its owner does not matter.
@@ -237,8 +236,7 @@ impl Session {
     /// Charges received bytes against the limits.
     pub(crate) fn charge_received(&self, bytes: usize) -> Result<(), Error> {
         let take = |left: u64| left.checked_sub(bytes as u64);
-        let update =
-            |left: &AtomicU64| left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        let update = |left: &AtomicU64| left.try_update(Ordering::Relaxed, Ordering::Relaxed, take);
         if self.is_listing.load(Ordering::Relaxed) && update(&self.ref_bytes_left).is_err() {
             return Err(Error::TooManyRefs { address: self.address(), limit: MAX_REF_BYTES >> 20 });
         }

@@ -11,12 +11,13 @@ use futures_util::TryStreamExt as _;
 use ipnet::IpNet;
 use rtnetlink::{
     Handle, RouteMessageBuilder,
-    packet_route::{address::AddressMessage, route::RouteProtocol},
+    packet_route::route::RouteProtocol,
+    sys::{AsyncSocket as _, TokioSocket},
 };
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use thiserror::Error;
 
-use crate::{ROUTE_PROTOCOL, read_address};
+use crate::{ROUTE_PROTOCOL, dump, netlink::NETLINK_ROUTE, read_address};
 
 /// A route to add inside a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,9 +123,10 @@ fn set_in_namespace(route: &ContainerRoute, is_wanted: bool) -> Result<(), Conta
 async fn with_netlink<T>(
     work: impl AsyncFnOnce(Handle) -> Result<T, ContainerRouteError>,
 ) -> Result<T, ContainerRouteError> {
-    let (connection, handle, _) = rtnetlink::new_connection().map_err(|source| {
+    let socket = TokioSocket::new(NETLINK_ROUTE).map_err(|source| {
         ContainerRouteError::Rejected { action: "open a netlink socket".to_owned(), source }
     })?;
+    let (connection, handle, _) = rtnetlink::from_socket(socket);
     let connection = tokio::spawn(connection);
     let done = work(handle).await;
     connection.abort();
@@ -138,10 +140,11 @@ async fn set(
 ) -> Result<(), ContainerRouteError> {
     let ContainerRoute { process, address, range, gateway } = *route;
     // Stream the list: a container can give itself any number of addresses.
-    let listed = kernel.address().get().execute();
-    let found = listed.try_fold(None, |found, message| {
-        let own = read_address(&message).filter(|net| net.addr() == address);
-        std::future::ready(Ok(found.or(own.map(|net| (message.header.index, net)))))
+    let found = dump::retry(|| {
+        dump::readable(kernel.address().dump().execute()).try_fold(None, move |found, message| {
+            let own = read_address(&message).filter(|net| net.addr() == address);
+            std::future::ready(Ok(found.or(own.map(|net| (message.header.index, net)))))
+        })
     });
     let found = found.await.map_err(|error| netlink_error("list addresses".to_owned(), error))?;
     let (link, own) = found.ok_or(ContainerRouteError::WrongNamespace { process, address })?;
@@ -149,14 +152,17 @@ async fn set(
     if own.trunc().contains(&range) {
         return Ok(());
     }
-    let message = RouteMessageBuilder::<IpAddr>::new()
-        .destination_prefix(range.network(), range.prefix_len())
-        .and_then(|builder| builder.gateway(gateway))
-        .and_then(|builder| builder.pref_source(address))
-        .map_err(|error| ContainerRouteError::Rejected {
+    // The builder does not check this. Only an IPv4 route may have a gateway of the other family.
+    if address.is_ipv4() != range.addr().is_ipv4() || (address.is_ipv6() && gateway.is_ipv4()) {
+        return Err(ContainerRouteError::Rejected {
             action: format!("create a route to `{range}` via `{gateway}`"),
-            source: io::Error::other(error),
-        })?
+            source: io::Error::other("the address families differ"),
+        });
+    }
+    let message = RouteMessageBuilder::<IpAddr>::new_static()
+        .destination_prefix(range.network(), range.prefix_len())
+        .gateway(gateway)
+        .pref_source(address)
         .output_interface(link)
         .protocol(RouteProtocol::from(ROUTE_PROTOCOL))
         .build();
@@ -164,7 +170,7 @@ async fn set(
         let action = format!("remove route `{range}` for process `{process}`");
         return kernel.route().del(message).execute().await.map_err(|it| netlink_error(action, it));
     }
-    let added = kernel.route().add(message).replace().execute().await;
+    let added = kernel.route().replace(message).execute().await;
     added.map_err(|error| {
         netlink_error(format!("add route `{range}` for process `{process}`"), error)
     })
@@ -172,11 +178,7 @@ async fn set(
 
 /// Returns all addresses with their interface indexes.
 async fn addresses(kernel: &Handle) -> Result<Vec<(u32, IpNet)>, ContainerRouteError> {
-    let found: Vec<AddressMessage> = kernel
-        .address()
-        .get()
-        .execute()
-        .try_collect()
+    let found = dump::collect(|| kernel.address().dump().execute())
         .await
         .map_err(|error| netlink_error("list addresses".to_owned(), error))?;
     Ok(found

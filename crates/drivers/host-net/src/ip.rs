@@ -14,7 +14,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
 
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::StreamExt;
 use ipnet::IpNet;
 use rtnetlink::{
     Handle, LinkMessageBuilder, LinkUnspec, RouteMessageBuilder,
@@ -27,6 +27,8 @@ use rtnetlink::{
             RouteType,
         },
     },
+    proto::NetlinkProtoError,
+    sys::{AsyncSocket as _, TokioSocket},
 };
 use smr_mesh::{HostRoute, Origin};
 use tokio::task::JoinHandle;
@@ -37,7 +39,7 @@ pub(crate) use self::{
     bridge_filter::HairpinPorts,
     transit_routes::{NextHop, Selector, TransitRoutes},
 };
-use crate::{EnsureOutcome, HostError, HostPlan, Uplink};
+use crate::{EnsureOutcome, HostError, HostPlan, Uplink, dump, netlink::NETLINK_ROUTE};
 
 /// The protocol number of our routes (`ip route show proto 153`): it marks them as ours.
 pub const ROUTE_PROTOCOL: u8 = 153;
@@ -68,7 +70,7 @@ pub(crate) struct Link {
 #[derive(Debug)]
 pub(crate) struct RouteNetlink {
     handle: Handle,
-    connection: JoinHandle<()>,
+    connection: JoinHandle<Result<(), NetlinkProtoError>>,
 }
 
 impl Drop for RouteNetlink {
@@ -91,19 +93,17 @@ fn netlink_error(action: impl Into<String>, error: rtnetlink::Error) -> HostErro
 
 impl RouteNetlink {
     pub(crate) fn open() -> Result<Self, HostError> {
-        let (connection, handle, _) = rtnetlink::new_connection()
+        let socket = TokioSocket::new(NETLINK_ROUTE)
             .map_err(|source| HostError::Open { family: "route", source })?;
+        let (connection, handle, _) = rtnetlink::from_socket(socket);
         Ok(Self { handle, connection: tokio::spawn(connection) })
     }
 
     pub(crate) async fn links(&self) -> Result<Vec<Link>, HostError> {
-        let mut messages = std::pin::pin!(self.handle.link().get().execute());
-        let mut links = Vec::new();
-        while let Some(message) = messages.next().await {
-            links
-                .push(read_link(message.map_err(|error| netlink_error("list interfaces", error))?));
-        }
-        Ok(links)
+        let messages = dump::collect(|| self.handle.link().dump().execute())
+            .await
+            .map_err(|error| netlink_error("list interfaces", error))?;
+        Ok(messages.into_iter().map(read_link).collect())
     }
 
     /// Returns the names of all interfaces that are up and are neither bridges nor bridge ports.
@@ -134,12 +134,7 @@ impl RouteNetlink {
     }
 
     async fn addresses(&self) -> Result<Vec<(AddressMessage, IpNet)>, HostError> {
-        let messages: Vec<AddressMessage> = self
-            .handle
-            .address()
-            .get()
-            .execute()
-            .try_collect()
+        let messages = dump::collect(|| self.handle.address().dump().execute())
             .await
             .map_err(|error| netlink_error("list addresses", error))?;
         Ok(messages
@@ -150,16 +145,8 @@ impl RouteNetlink {
 
     async fn all_routes(&self) -> Result<Vec<RouteMessage>, HostError> {
         let mut routes = Vec::new();
-        for message in [
-            RouteMessageBuilder::<Ipv4Addr>::new().build(),
-            RouteMessageBuilder::<Ipv6Addr>::new().build(),
-        ] {
-            let found: Vec<RouteMessage> = self
-                .handle
-                .route()
-                .get(message)
-                .execute()
-                .try_collect()
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let found = dump::collect(|| self.handle.route().dump().match_family(family).execute())
                 .await
                 .map_err(|error| netlink_error("list routes", error))?;
             routes.extend(found);
@@ -191,11 +178,11 @@ impl RouteNetlink {
         }
         for address in missing {
             let mut request =
-                self.handle.address().add(link.index, address.addr(), address.prefix_len());
+                self.handle.address().add_ip(link.index, address.addr(), address.prefix_len());
             if address.addr().is_ipv6() {
                 // Skip duplicate address detection: the lease guarantees that the address is
                 // unique.
-                let flags = AddressAttribute::Flags(AddressFlags::Nodad);
+                let flags = AddressAttribute::Flags(AddressFlags::NoDad);
                 request.message_mut().attributes.push(flags);
             }
             let action = || format!("add address `{address}` to `{name}`");
@@ -233,7 +220,7 @@ impl RouteNetlink {
         if link.up && link.mtu == u32::from(mtu) {
             return Ok(());
         }
-        let message = LinkUnspec::new_with_index(link.index).mtu(mtu.into()).up().build();
+        let message = LinkUnspec::new_with_ifindex(link.index).mtu(mtu.into()).up().build();
         let action = || format!("set MTU {mtu} on `{}` and bring it up", link.name);
         self.handle
             .link()
@@ -323,7 +310,7 @@ impl RouteNetlink {
     }
 
     async fn set_alias(&self, link: &Link, text: &str) -> Result<(), HostError> {
-        let message = LinkUnspec::new_with_index(link.index).alias(text).build();
+        let message = LinkUnspec::new_with_ifindex(link.index).alias(text).build();
         self.handle.link().change(message).execute().await.map_err(|error| {
             netlink_error(format!("mark `{}` as managed by smr", link.name), error)
         })
@@ -360,7 +347,7 @@ impl RouteNetlink {
     }
 
     async fn delete_link(&self, link: &Link) -> Result<(), HostError> {
-        let deleted = self.handle.link().del(link.index).execute().await;
+        let deleted = self.handle.link().del_ifindex(link.index).execute().await;
         deleted.map_err(|error| netlink_error(format!("delete interface `{}`", link.name), error))
     }
 
@@ -391,11 +378,12 @@ impl RouteNetlink {
 
     pub(crate) async fn uplink(&self, target: IpAddr) -> Result<Option<Uplink>, HostError> {
         let len = if target.is_ipv4() { 32 } else { 128 };
-        let message = RouteMessageBuilder::<IpAddr>::new()
-            .destination_prefix(target, len)
-            .expect("the prefix length matches the address family")
-            .build();
-        let mut responses = std::pin::pin!(self.handle.route().get(message).execute());
+        let message = RouteMessageBuilder::<IpAddr>::new().destination_prefix(target, len).build();
+        let request =
+            self.handle.route().lookup(message).map_err(|error| {
+                netlink_error(format!("look up the route to `{target}`"), error)
+            })?;
+        let mut responses = std::pin::pin!(request.execute());
         // ENETUNREACH and similar errors mean that there is no route.
         let Some(Ok(response)) = responses.next().await else { return Ok(None) };
         let index = response.attributes.iter().find_map(|attribute| match attribute {
@@ -513,29 +501,23 @@ fn route_message(
     gateway: Option<IpAddr>,
     source: Option<IpAddr>,
 ) -> RouteMessage {
-    let builder = RouteMessageBuilder::<IpAddr>::new()
+    let builder = RouteMessageBuilder::<IpAddr>::new_static()
         .destination_prefix(network.network(), network.prefix_len())
-        .expect("a network's prefix length is valid for its family")
         .output_interface(interface)
         .protocol(RouteProtocol::from(ROUTE_PROTOCOL));
     let builder = match gateway {
-        Some(gateway) => {
-            builder.gateway(gateway).expect("the gateway has the route's address family").onlink()
-        }
+        Some(gateway) => builder.gateway(gateway).onlink(),
         None => builder.scope(RouteScope::Link),
     };
     match source {
-        Some(source) => {
-            builder.pref_source(source).expect("the source has the route's address family").build()
-        }
+        Some(source) => builder.pref_source(source).build(),
         None => builder.build(),
     }
 }
 
 fn fallback(network: IpNet) -> RouteMessage {
-    RouteMessageBuilder::<IpAddr>::new()
+    RouteMessageBuilder::<IpAddr>::new_static()
         .destination_prefix(network.network(), network.prefix_len())
-        .expect("a network's prefix length is valid for its family")
         .kind(RouteType::BlackHole)
         .protocol(RouteProtocol::from(ROUTE_PROTOCOL))
         .priority(FALLBACK_METRIC)

@@ -18,6 +18,7 @@ mod bridges;
 mod closed_port;
 mod conntrack;
 pub mod container_routes;
+mod dump;
 mod echo;
 mod error;
 mod firewall;

@@ -4,9 +4,14 @@
 use std::io;
 
 use nix::sys::socket::{setsockopt, sockopt::SndBufForce};
-use rtnetlink::sys::{
-    Socket, SocketAddr, constants::NETLINK_GENERIC, protocols::NETLINK_NETFILTER,
-};
+use rtnetlink::sys::{Socket, SocketAddr};
+
+pub(crate) const NETLINK_ROUTE: i32 = 0;
+pub(crate) const NETLINK_NETFILTER: i32 = 12;
+const NETLINK_GENERIC: i32 = 16;
+
+/// The size of a buffer for one datagram from the kernel.
+pub(crate) const RECEIVE_BYTES: usize = 1 << 16;
 
 pub(crate) const REQUEST: u16 = 0x01;
 pub(crate) const ACK: u16 = 0x04;
@@ -135,11 +140,11 @@ impl Netlink {
         Self::open(NETLINK_GENERIC)
     }
 
-    fn open(family: isize) -> io::Result<Self> {
-        let mut socket = Socket::new(family)?;
+    fn open(family: i32) -> io::Result<Self> {
+        let socket = Socket::new(family)?;
         let port_id = socket.bind_auto()?.port_number();
         socket.connect(&SocketAddr::new(0, 0))?;
-        socket.set_rx_buf_sz(1_i32 << 20)?;
+        socket.set_rx_buf_sz(1 << 20)?;
         // The rules for thousands of services are sent as one batch. This needs `CAP_NET_ADMIN`,
         // without which no change would succeed anyway.
         let _ = setsockopt(&socket, SndBufForce, &MAX_SEND_BYTES);
@@ -162,14 +167,14 @@ impl Netlink {
         }
         self.socket.send(&out, 0).map_err(|error| (0, error))?;
         let mut first_error = None;
+        let mut buffer = vec![0; RECEIVE_BYTES];
         loop {
-            let mut buffer = Vec::with_capacity(1 << 16);
-            match self.socket.recv(&mut buffer, DONT_WAIT) {
-                Ok(_) => {}
+            let len = match self.socket.recv(&mut buffer, DONT_WAIT) {
+                Ok(len) => len,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => return Err((0, error)),
-            }
-            for (header, body) in split_messages(&buffer) {
+            };
+            for (header, body) in split_messages(&buffer[..len]) {
                 let code = body.get(..4).map_or(0, |bytes| {
                     i32::from_ne_bytes(bytes.try_into().expect("the slice has exactly 4 bytes"))
                 });
@@ -199,11 +204,11 @@ impl Netlink {
         message.write(self.sequence, &mut out);
         self.socket.send(&out, 0)?;
         let (mut responses, mut interrupted) = (Vec::new(), false);
+        let mut buffer = vec![0; RECEIVE_BYTES];
         loop {
-            let mut buffer = Vec::with_capacity(1 << 16);
-            self.socket.recv(&mut buffer, 0)?;
-            for (header, body) in
-                split_messages(&buffer).filter(|(header, _)| header.sequence == self.sequence)
+            let len = self.socket.recv(&mut buffer, 0)?;
+            for (header, body) in split_messages(&buffer[..len])
+                .filter(|(header, _)| header.sequence == self.sequence)
             {
                 interrupted |= header.flags & DUMP_INTERRUPTED != 0;
                 let code = || {

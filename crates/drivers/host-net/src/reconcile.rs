@@ -3,17 +3,16 @@
 
 use std::{io, sync::atomic::Ordering, time::Duration};
 
-use rtnetlink::sys::{
-    AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket,
-    protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
-};
+use rtnetlink::sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
 };
 
 use crate::{
-    EnsureOutcome, HostError, HostNet, HostPlan, netlink::split_messages, nft::CHANGES_GROUP,
+    EnsureOutcome, HostError, HostNet, HostPlan,
+    netlink::{NETLINK_NETFILTER, NETLINK_ROUTE, RECEIVE_BYTES, split_messages},
+    nft::CHANGES_GROUP,
     route_changes::RouteChanges,
 };
 
@@ -108,15 +107,15 @@ pub(crate) async fn wait_debounced(socket: &mut TokioSocket) -> Result<(), HostE
 }
 
 pub(crate) fn listen(
-    family: isize,
+    family: i32,
     groups: &[u32],
     name: &'static str,
 ) -> Result<TokioSocket, HostError> {
     let open = || -> io::Result<TokioSocket> {
-        let mut socket = TokioSocket::new(family)?;
-        let inner = socket.socket_mut();
+        let socket = TokioSocket::new(family)?;
+        let inner = socket.socket_ref();
         inner.bind(&SocketAddr::new(0, 0))?;
-        inner.set_rx_buf_sz(1_i32 << 20)?;
+        inner.set_rx_buf_sz(1 << 20)?;
         for group in groups {
             inner.add_membership(*group)?;
         }
@@ -127,9 +126,9 @@ pub(crate) fn listen(
 
 /// Waits for any notification. Its content is ignored, because the whole plan is compared.
 pub(crate) async fn next_notification(socket: &mut TokioSocket) -> io::Result<()> {
-    let mut buffer = Vec::with_capacity(1 << 16);
-    match socket.recv(&mut buffer).await {
-        Ok(()) => Ok(()),
+    // The kernel discards the part of a datagram that does not fit.
+    match socket.recv(&mut [0; 16]).await {
+        Ok(_) => Ok(()),
         // ENOBUFS: notifications were lost, so something changed.
         Err(error) if error.raw_os_error() == Some(105) => Ok(()),
         Err(error) => Err(error),
@@ -141,10 +140,10 @@ pub(crate) async fn next_foreign_notification(
     socket: &mut TokioSocket,
     own: u32,
 ) -> io::Result<()> {
+    let mut buffer = vec![0; RECEIVE_BYTES];
     loop {
-        let mut buffer = Vec::with_capacity(1 << 16);
         match socket.recv(&mut buffer).await {
-            Ok(()) if split_messages(&buffer).all(|(header, _)| header.port_id == own) => {}
+            Ok(len) if split_messages(&buffer[..len]).all(|(header, _)| header.port_id == own) => {}
             Err(error) if error.raw_os_error() != Some(105) => return Err(error),
             _ => return Ok(()),
         }
@@ -154,11 +153,11 @@ pub(crate) async fn next_foreign_notification(
 /// Waits for a change to the neighbours of a link. Never returns if there is no socket.
 async fn next_neighbour_change(socket: &mut Option<TokioSocket>, link: u32) -> io::Result<()> {
     let Some(socket) = socket else { return std::future::pending().await };
+    let mut buffer = vec![0; RECEIVE_BYTES];
     loop {
-        let mut buffer = Vec::with_capacity(1 << 16);
         match socket.recv(&mut buffer).await {
-            Ok(()) if mentions_link(&buffer, link) => return Ok(()),
-            Ok(()) => {}
+            Ok(len) if mentions_link(&buffer[..len], link) => return Ok(()),
+            Ok(_) => {}
             Err(error) if error.raw_os_error() == Some(105) => return Ok(()),
             Err(error) => return Err(error),
         }

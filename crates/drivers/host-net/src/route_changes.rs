@@ -5,12 +5,12 @@
 
 use std::{io, time::Duration};
 
-use rtnetlink::sys::{AsyncSocketExt as _, TokioSocket, protocols::NETLINK_ROUTE};
+use rtnetlink::sys::{AsyncSocketExt as _, TokioSocket};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
     HostError,
-    netlink::{attribute, split_messages},
+    netlink::{NETLINK_ROUTE, RECEIVE_BYTES, attribute, split_messages},
     reconcile::{DEBOUNCE, listen, next_notification},
 };
 
@@ -36,16 +36,16 @@ impl RouteChanges {
 
     /// Waits until the host needs a check. This is cancel safe.
     pub(crate) async fn next(&mut self) -> io::Result<()> {
+        let mut buffer = vec![0; RECEIVE_BYTES];
         loop {
-            let mut buffer = Vec::with_capacity(1 << 16);
             let received = tokio::select! {
                 biased;
                 () = sleep_until(self.checked_at + CONTAINER_INTERVAL), if self.is_deferred => return Ok(()),
                 received = self.socket.recv(&mut buffer) => received,
             };
             match received {
-                Ok(())
-                    if split_messages(&buffer)
+                Ok(len)
+                    if split_messages(&buffer[..len])
                         .all(|(it, body)| is_about_container(it.kind, body)) =>
                 {
                     self.is_deferred = true;

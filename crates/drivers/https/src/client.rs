@@ -37,7 +37,7 @@ pub enum Protocols {
 
 /// Builds a client. It needs no process-wide crypto provider.
 pub fn client(trust: Trust, options: Options) -> reqwest::Result<Client> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = provider();
     let mut tls = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("ring supports the default TLS versions")
@@ -68,4 +68,10 @@ pub fn client(trust: Trust, options: Options) -> reqwest::Result<Client> {
 pub fn is_loopback(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+/// Returns the cryptography for TLS outside the cluster.
+#[expect(deprecated, reason = "`ring` is the only cryptography library of the program")]
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -9,5 +9,5 @@
 mod client;
 mod trust;
 
-pub use client::{Options, Protocols, client, is_loopback};
+pub use client::{Options, Protocols, client, is_loopback, provider};
 pub use trust::{Added, Trust};

@@ -63,7 +63,7 @@ impl LargeImage {
     /// Returns the digest under which the cluster keeps it. It depends only on the contents.
     pub fn digest(&self) -> String {
         let all: String = self.files.keys().map(String::as_str).collect();
-        format!("sha256:{:x}", Sha256::digest(all))
+        format!("sha256:{}", hex::encode(Sha256::digest(all)))
     }
 
     /// Returns the size of its files in bytes.
@@ -154,7 +154,7 @@ struct Hashing<W> {
 
 impl<W> Hashing<W> {
     fn digest(self) -> String {
-        format!("sha256:{:x}", self.hash.finalize())
+        format!("sha256:{}", hex::encode(self.hash.finalize()))
     }
 }
 

@@ -82,8 +82,8 @@ struct Payload<'a> {
 
 impl Payload<'_> {
     fn encode(&self) -> SecretString {
-        let plain = postcard::to_extend(self, Vec::with_capacity(BUFFER_BYTES));
-        let plain = Zeroizing::new(plain.expect("a token payload always serializes"));
+        let mut plain = Zeroizing::new(Vec::with_capacity(BUFFER_BYTES));
+        postcard::to_extend(self, &mut *plain).expect("a token payload always serializes");
         let deflated = deflate(&plain);
         let mut bytes = Zeroizing::new(Vec::with_capacity(HEADER_LEN + deflated.len()));
         let length =

@@ -55,6 +55,7 @@ pub use member_keys::MemberKeys;
 pub use node_key::NodeKey;
 pub use pass::{Pass, PassKey, random_code};
 pub use passphrase::{KdfCosts, KeyLock, LockError, LockedKey};
+pub use provider::{install_provider, provider};
 pub use request::{SigningRequest, request_key_id};
 pub use revocation::RevocationList;
 pub use secrecy::{ExposeSecret, SecretString};

@@ -16,7 +16,6 @@ use rustls::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::ring::default_provider,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use tokio::{
@@ -34,7 +33,7 @@ static HTTP2: LazyLock<TlsConnector> =
 
 fn connector(protocol: Protocol, verifier: Arc<dyn ServerCertVerifier>) -> TlsConnector {
     let protocol = if protocol == Protocol::Http2 { "h2" } else { "http/1.1" };
-    let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+    let mut config = ClientConfig::builder_with_provider(smr_https::provider())
         .with_safe_default_protocol_versions()
         .expect("ring has cipher suites for both versions")
         .dangerous()
@@ -101,7 +100,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
+        smr_https::provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

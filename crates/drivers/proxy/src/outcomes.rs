@@ -51,7 +51,7 @@ impl Outcomes {
 
     /// Corrects the count of a response whose body has broken off or stalled.
     pub(crate) fn record_broken_body(&self) {
-        let _ = self.served.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1));
+        let _ = self.served.try_update(Relaxed, Relaxed, |count| count.checked_sub(1));
         self.record_failure("the application does not complete its responses");
     }
 

@@ -13,10 +13,7 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{
-        WebPkiSupportedAlgorithms, ring::default_provider, verify_tls12_signature,
-        verify_tls13_signature,
-    },
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _},
     server::ParsedCertificate,
 };
@@ -53,7 +50,7 @@ impl TargetVerifier {
 
         let host = target.rsplit_once(':').map_or(target, |(host, _)| host);
         let name = host.trim_matches(['[', ']']).to_owned().try_into().ok();
-        let algorithms = default_provider().signature_verification_algorithms;
+        let algorithms = smr_https::provider().signature_verification_algorithms;
         Ok(Self { roots, pinned, name, algorithms })
     }
 }

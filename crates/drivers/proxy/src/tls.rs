@@ -5,7 +5,7 @@ use std::{collections::HashMap, io, net::IpAddr, sync::Arc};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::{
     ServerConfig,
-    crypto::ring::{Ticketer, default_provider, sign::any_supported_type},
+    crypto::ring::{Ticketer, sign::any_supported_type},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     server::{Acceptor, ClientHello, NoServerSessionStorage, ResolvesServerCert},
     sign::CertifiedKey,
@@ -90,7 +90,7 @@ pub(crate) struct CertificateStore {
 
 impl CertificateStore {
     pub(crate) fn new() -> Self {
-        let mut template = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+        let mut template = ServerConfig::builder_with_provider(smr_https::provider())
             .with_protocol_versions(&[&TLS13, &TLS12])
             .expect("ring has cipher suites for both versions")
             .with_no_client_auth()

@@ -1,6 +1,6 @@
 //! One encrypted value: `ENC[AES256_GCM,data:...,iv:...,tag:...,type:...]`.
 
-use aes_gcm::{AeadInPlace, AesGcm, KeyInit, aead::consts::U32, aes::Aes256};
+use aes_gcm::{AeadInOut, AesGcm, KeyInit, aead::consts::U32, aes::Aes256};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use zeroize::Zeroizing;
 
@@ -75,7 +75,9 @@ impl DataKey {
         let tag: [u8; 16] = STANDARD.decode(next_field("tag:")?).ok()?.try_into().ok()?;
         let kind = next_field("type:")?;
         let aad = aad.as_bytes();
-        self.0.decrypt_in_place_detached(&nonce.into(), aad, &mut bytes, &tag.into()).ok()?;
+        self.0
+            .decrypt_inout_detached(&nonce.into(), aad, bytes.as_mut_slice().into(), &tag.into())
+            .ok()?;
         Some((bytes, kind))
     }
 }

@@ -102,8 +102,8 @@ impl<'a> Reader<'a> {
         let mut span = span.byte_range().unwrap_or_default();
         let done = std::mem::replace(&mut self.last_end, span.end);
         match event {
-            Event::Scalar(text, style, _, tag) => {
-                if matches!(style, ScalarStyle::Literal | ScalarStyle::Folded) {
+            Event::Scalar { value: text, style, tag, .. } => {
+                if matches!(style, ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. }) {
                     // The parser's span starts at the first content line, not at the `|` or `>`.
                     let before = self.text.get(done..span.start).unwrap_or_default();
                     span.start =
@@ -113,24 +113,24 @@ impl<'a> Reader<'a> {
                     |name: &str| tag.as_ref().is_some_and(|it| it.is_yaml_core_schema_tag(name));
                 let content = if has_tag("binary") {
                     Content::Binary(text)
-                } else if style == ScalarStyle::Plain && !has_tag("str") {
+                } else if matches!(style, ScalarStyle::Plain { .. }) && !has_tag("str") {
                     Content::Plain(text)
                 } else {
                     Content::Text(text)
                 };
                 self.complete(Node { span, line, content })
             }
-            Event::SequenceStart(style, ..) => {
+            Event::SequenceStart { style, .. } => {
                 let content = Content::List(Vec::new(), style == StructureStyle::Flow);
                 self.open.push(OpenCollection { node: Node { span, line, content }, key: None });
                 Ok(())
             }
-            Event::MappingStart(style, ..) => {
+            Event::MappingStart { style, .. } => {
                 let content = Content::Map(Vec::new(), style == StructureStyle::Flow);
                 self.open.push(OpenCollection { node: Node { span, line, content }, key: None });
                 Ok(())
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Some(OpenCollection { mut node, .. }) = self.open.pop() else { return Ok(()) };
                 // In block style, the end event is only emitted where the next node begins.
                 node.span.end = match &node.content {
@@ -141,7 +141,7 @@ impl<'a> Reader<'a> {
                 .unwrap_or(node.span.end);
                 self.complete(node)
             }
-            Event::Alias(_) => Err(Error::Alias { line }),
+            Event::Alias { .. } => Err(Error::Alias { line }),
             _ => Ok(()),
         }
     }

@@ -84,7 +84,7 @@ impl<'a> Walk<'a> {
 
     /// Verifies the MAC, and returns the text edits and the decrypted values.
     pub(crate) fn finish(self) -> Result<(Vec<Change>, Vec<Zeroizing<String>>), Error> {
-        let found = format!("{:X}", self.digest.finalize());
+        let found = hex::encode_upper(self.digest.finalize());
         match self.key.decrypt(self.header.mac, self.header.last_modified) {
             Ok(Decrypted::Value(Value::Text(expected))) if *expected == found.as_bytes() => {
                 Ok((self.changes, self.values))

@@ -566,7 +566,7 @@ fn read_head(db: &sled::Db) -> Result<(Head, u64), Fault> {
 }
 
 fn encode(stored: &StoredMarker) -> Vec<u8> {
-    postcard::to_stdvec(stored).expect("a marker always serializes")
+    postcard::to_vec(stored).expect("a marker always serializes")
 }
 
 fn fault(error: smr_state::Error<Fault>) -> Fault {

@@ -149,7 +149,7 @@ fn write(frozen: &Frozen, path: &Path, now: SystemTime) -> io::Result<BackupInfo
         created_unix_seconds: now.map_or(0, |since| since.as_secs()),
     };
     let file = BufWriter::new(create_file(path, true)?);
-    let encoded = postcard::to_stdvec(&header).map_err(io::Error::other)?;
+    let encoded = postcard::to_vec(&header).map_err(io::Error::other)?;
     let mut writer = SnapshotWriter::new(GzEncoder::new(file, Compression::fast()), &encoded)?;
     let mut keys = 0;
     frozen.for_each::<WriteFault>(|key, value| {
@@ -189,7 +189,7 @@ fn build(file: &Path, dir: &Path, node_id: NodeId) -> Result<BackupInfo, BackupE
     };
     let name = format!("{:020}-{:020}.snap", last.index, last.leader_id.term);
     let path = data.snapshots().join(name);
-    let encoded = postcard::to_stdvec(&SnapshotHeader { meta, revision: header.revision })
+    let encoded = postcard::to_vec(&SnapshotHeader { meta, revision: header.revision })
         .map_err(|error| io_error(&path)(io::Error::other(error)))?;
     let sink = create_file(&path, true).map_err(io_error(&path))?;
     let mut writer =

@@ -58,6 +58,7 @@ mod mirror;
 mod open;
 mod options;
 mod proposer;
+#[expect(clippy::result_large_err, reason = "openraft defines the errors of its calls")]
 mod raft_network;
 mod read_index;
 mod recovery;

@@ -250,7 +250,7 @@ fn open_reader(path: &Path) -> Result<SnapshotReader<impl Read + use<>>, Snapsho
 
 fn write_file(path: &Path, header: &SnapshotHeader, frozen: &Frozen) -> Result<(), SnapshotFault> {
     let file = create_file(path, true)?;
-    let header = postcard::to_stdvec(header).expect("a snapshot header always serializes");
+    let header = postcard::to_vec(header).expect("a snapshot header always serializes");
     let file = BufWriter::with_capacity(128 * 1024, SyncingWriter { file, unsynced: 0 });
     let mut writer = SnapshotWriter::new(file, &header)?;
     frozen.for_each::<SnapshotFault>(|key, value| Ok(writer.entry(key, value)?))?;

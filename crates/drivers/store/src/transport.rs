@@ -120,7 +120,9 @@ impl Transport for NoPeers {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![RPC_VERSION]).expect("a Raft message always serializes")
+    let mut bytes = vec![RPC_VERSION];
+    postcard::to_extend(value, &mut bytes).expect("a Raft message always serializes");
+    bytes
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {

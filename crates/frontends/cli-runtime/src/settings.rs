@@ -272,10 +272,12 @@ impl FromStr for Since {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let age = duration(text).map(Self::Ago);
-        age.or_else(|| past_time(text, &jiff::ZonedDateTime::now()).map(Self::At)).ok_or_else(|| {
-            "expected an age such as `10m` or a time such as `03:15` or `2026-01-31T10:00:00Z`"
-                .into()
-        })
+        age.or_else(|| past_time(text, &jiff::ZonedDateTime::now()).map(Self::At)).ok_or_else(
+            || {
+                "expected an age such as `10m` or a time such as `03:15` or `2026-01-31T10:00:00Z`"
+                    .into()
+            },
+        )
     }
 }
 

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use smr_cli::{Failure, Hooks};
 
 fn main() -> ExitCode {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    smr_pki::install_provider();
     let hooks = Hooks {
         start: |config| Err(Failure::from(format!("no node for `{}`", config.node.name))),
         has_encrypted_key: |_| Err(none()),

@@ -269,7 +269,8 @@ fn describe(
     now: Timestamp,
     zone: &TimeZone,
 ) -> (String, CellColour) {
-    let format = |time: Timestamp, format| time.to_zoned_datetime(zone.clone()).strftime(format).to_string();
+    let format =
+        |time: Timestamp, format| time.to_zoned_datetime(zone.clone()).strftime(format).to_string();
     let valid = certificate.not_after.map(|end| {
         let origin = match certificate.source {
             CertificateSource::Acme => "",

@@ -298,7 +298,7 @@ async fn upgrade_all(
                     done,
                     rest,
                     missing: failure.missing,
-                    source: failure.source.map(Box::new),
+                    source: failure.source,
                 });
             }
         }
@@ -310,14 +310,14 @@ async fn upgrade_all(
 struct UpgradeFailure {
     state: &'static str,
     missing: Vec<String>,
-    source: Option<Error>,
+    source: Option<Box<Error>>,
 }
 
 impl<E: Into<Error>> From<E> for UpgradeFailure {
     /// Converts an error that occurred before the node was changed.
     fn from(err: E) -> Self {
         let state = "the node was not changed";
-        Self { state, missing: Vec::new(), source: Some(err.into()) }
+        Self { state, missing: Vec::new(), source: Some(Box::new(err.into())) }
     }
 }
 

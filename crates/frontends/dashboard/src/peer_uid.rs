@@ -38,8 +38,8 @@ fn proc_address(address: SocketAddr) -> String {
         SocketAddr::V6(v6) => v6.ip().octets().to_vec(),
     };
     let mut text = String::new();
-    for word in octets.chunks_exact(4) {
-        let word = u32::from_ne_bytes(word.try_into().expect("each chunk has exactly 4 bytes"));
+    for word in octets.as_chunks().0 {
+        let word = u32::from_ne_bytes(*word);
         let _ = write!(text, "{word:08X}");
     }
     let _ = write!(text, ":{:04X}", address.port());

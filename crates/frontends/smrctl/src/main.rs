@@ -23,6 +23,6 @@ fn main() -> ExitCode {
         return ExitCode::from(exit::USAGE);
     }
     smr_wire::set_program_version(VERSION, option_env!("SMR_BUILD_COMMIT"));
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    smr_pki::install_provider();
     smrctl::main(&arguments, smrctl::command, |matches| smrctl::run(matches, false))
 }

@@ -124,7 +124,7 @@ impl Catalog {
         for Event { kind, kv, prev } in events {
             let place = Place::of(&kv.key);
             if place != Place::default() {
-                let new = Some(kv).filter(|_| *kind == EventKind::Put);
+                let new = (*kind == EventKind::Put).then_some(kv);
                 self.set(&kv.key, &place, (prev.as_ref(), new), step);
                 let own = place.node.and(new).map(outline::for_owner);
                 step.rows.insert(kv.key.clone(), (place, own));

@@ -196,7 +196,7 @@ impl View {
     ) -> Result<(), Error> {
         let Part { rows: old, references, .. } = self.parts.remove(service).unwrap_or_default();
         if let Some(claim) = Claim::of(state.0, self.node, service) {
-            let known = Some(references).filter(|_| !renders).unwrap_or_default();
+            let known = if renders { Default::default() } else { references };
             let part = Part::read(state, (self.node, service), claim, known)?;
             for row in &part.rows {
                 let key = &row.kv.key;

@@ -254,8 +254,7 @@ impl<R: Records> NodeState<R> {
 
         let ObjectView { restart, images, .. } = object;
         // A kept container survives a restart of all replicas.
-        let restart =
-            Some(restart).filter(|_| object.containers().is_none_or(|it| !it.keep_container));
+        let restart = object.containers().is_none_or(|it| !it.keep_container).then_some(restart);
         let mut unpinned_hash = None;
         let target = rendered.map(|mut rendered| {
             crate::swarm_health::supervise(&mut rendered, object.definition);

@@ -24,7 +24,9 @@ pub enum CodecError {
 
 /// Encodes commands: one version byte, then their compact form.
 pub fn encode_commands(commands: &[Command]) -> Vec<u8> {
-    postcard::to_extend(commands, vec![COMMAND_VERSION]).expect("commands always serialize")
+    let mut bytes = vec![COMMAND_VERSION];
+    postcard::to_extend(commands, &mut bytes).expect("commands always serialize");
+    bytes
 }
 
 /// Decodes the output of [`encode_commands`].

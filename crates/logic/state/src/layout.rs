@@ -101,7 +101,7 @@ pub(crate) fn attachment_bounds(lease: LeaseId) -> (Vec<u8>, Vec<u8>) {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("a record always serializes")
+    postcard::to_vec(value).expect("a record always serializes")
 }
 
 pub(crate) fn decode<T: DeserializeOwned, E: std::error::Error>(

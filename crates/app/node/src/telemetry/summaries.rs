@@ -104,7 +104,7 @@ impl Recorder for WithSummaries {
         if key.name() == smr_proxy::DURATION_METRIC {
             return self.0.register_histogram(key, metadata);
         }
-        Histogram::from_arc(Arc::clone(lock(&self.1.0).entry(key.clone()).or_default()))
+        Histogram::from(Arc::clone(lock(&self.1.0).entry(key.clone()).or_default()))
     }
 }
 

@@ -75,7 +75,7 @@ fn random_row(keyspace: &Keyspace, id: u64, random: &mut Random) -> (String, Opt
             (row.key, String::from_utf8_lossy(&row.value).replace("true", "false"))
         }
     };
-    (key, Some(value).filter(|_| random.chance(800)))
+    (key, random.chance(800).then_some(value))
 }
 
 /// Returns whether a change concerns only worker `id`. `leases` are those before the change.

@@ -21,7 +21,7 @@ pub enum ClaimError {
     #[error("the data of `{}` is on {on}", volume.source)]
     Elsewhere {
         /// The volume on that node.
-        volume: LocatedVolume,
+        volume: Box<LocatedVolume>,
         /// Description of the node for messages.
         on: String,
     },
@@ -92,7 +92,7 @@ impl DataHandle<'_> {
                             Some(name) => format!("node `{name}`"),
                             None => format!("node {}, which is no longer a member", volume.node),
                         };
-                        return Err(ClaimError::Elsewhere { volume, on });
+                        return Err(ClaimError::Elsewhere { volume: Box::new(volume), on });
                     }
                 };
                 for compare in allowed.compares {

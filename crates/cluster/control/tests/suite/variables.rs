@@ -264,5 +264,5 @@ async fn large_files_can_still_be_changed_and_migrated() {
     );
 
     let object = it.objects().get(&ObjectKey::new(Kind::Resource, "g", "a"), true).await.unwrap();
-    assert!(object.definition["spec"]["data"][".env"] == content(2));
+    assert_eq!(object.definition["spec"]["data"][".env"], content(2));
 }

@@ -48,7 +48,7 @@ impl ImageSource {
             let mut ticks =
                 tokio::time::interval_at(Instant::now() + MEASURE_INTERVAL, CLEANUP_INTERVAL);
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-            for tick in 0_u64.. {
+            for tick in 0..u64::MAX {
                 ticks.tick().await;
                 self.clean_up(if tick % BUILD_CLEANUP_TICKS == 0 {
                     Extent::OldBuilds

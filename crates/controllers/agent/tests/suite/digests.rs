@@ -16,11 +16,11 @@ const PINNED: &str = include_str!("digests/digests.txt");
 /// Returns the digest and canonical form by container.
 fn pinned() -> BTreeMap<&'static str, (&'static str, &'static str)> {
     let lines: Vec<&str> = PINNED.lines().filter(|line| !line.starts_with('#')).collect();
-    let container = |pair: &[&'static str]| {
+    let container = |pair: &[&'static str; 2]| {
         let (name, digest) = pair[0].split_once(' ').unwrap();
         (name, (digest, pair[1]))
     };
-    lines.chunks_exact(2).map(container).collect()
+    lines.as_chunks().0.iter().map(container).collect()
 }
 
 /// Lists the fields that differ, with both values.

@@ -51,7 +51,7 @@ impl Node {
 
     pub(crate) async fn without_agent() -> Self {
         // Every test tries; the first one in the process succeeds.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        smr_pki::install_provider();
         let dir = TempDir::new().unwrap();
         let store = Store::open(smr_store::Options::new(dir.path())).await.unwrap();
         let mut node = Self::member(store, 1);

@@ -100,7 +100,7 @@ fn acceptor() -> (TlsAcceptor, String) {
     let bundle = credentials.bundle();
     let key = PrivateKeyDer::from_pem_slice(bundle.expose_secret().as_bytes()).unwrap();
     let chain = CertificateDer::from_pem_slice(credentials.certificate_pem().as_bytes()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = smr_pki::provider();
     let tls = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -225,7 +225,7 @@ impl Node {
     }
 
     pub(crate) async fn start_with(configure: fn(&mut smr_store::Options)) -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        smr_pki::install_provider();
         let dir = TempDir::new().unwrap();
         let mut options = smr_store::Options::new(dir.path().join("store"));
         configure(&mut options);

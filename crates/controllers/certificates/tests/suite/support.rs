@@ -193,7 +193,7 @@ async fn answer_tls(listener: TcpListener, served: Option<ServedWatch>) {
     while let Ok((stream, _)) = listener.accept().await {
         let challenge = |it: &ServedWatch| it.borrow().alpn_challenges.values().next().cloned();
         let Some(pem) = served.as_ref().and_then(challenge) else { continue };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = smr_pki::provider();
         let key = PrivateKeyDer::from_pem_slice(pem.key.expose().as_bytes()).unwrap();
         let chain = vec![CertificateDer::from_pem_slice(pem.chain.as_bytes()).unwrap()];
         let key = CertifiedKey::new(chain, provider.key_provider.load_private_key(key).unwrap());

@@ -29,7 +29,7 @@ impl Registry {
             return None;
         }
         // Install the crypto provider, as `main` does.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        smr_pki::install_provider();
         let dir = TempDir::new().unwrap();
         // Let the OS pick a free port.
         let (name, child) = run(&dir, "127.0.0.1:0").await;

@@ -134,7 +134,7 @@ impl Dispatcher {
         let node = Options { node_id: member.id, node_name: member.name.clone() };
         match self.control.acting_as(node).data().claim_volumes(replica, claims).await {
             Ok(_) => Ok(self.done(member, self.control.revision(), true)),
-            Err(ClaimError::Elsewhere { volume, on }) => Ok(Reply::Elsewhere(volume, on)),
+            Err(ClaimError::Elsewhere { volume, on }) => Ok(Reply::Elsewhere(*volume, on)),
             Err(ClaimError::Reassigned) => Ok(Reply::Reassigned),
             Err(ClaimError::Other(error)) => Err(error),
         }

@@ -412,7 +412,7 @@ impl DockerEngine {
         self.evict_inspection(id);
         self.connection
             .call(&context, self.connection.limits.write, |api| async move {
-                api.docker.start_container(id, None).await
+                api.docker.start_container(id, None).await.map(drop)
             })
             .await
     }
@@ -446,7 +446,7 @@ impl DockerEngine {
             .connection
             .try_call(&context, limit, |api| {
                 let options = options.clone();
-                async move { api.docker.stop_container(id, Some(options)).await }
+                async move { api.docker.stop_container(id, Some(options)).await.map(drop) }
             })
             .await?;
         match result {

@@ -7,8 +7,8 @@ use bollard::{
     errors::Error as ApiError,
     models::{CreateImageInfo, ImageConfig, ImageInspect},
     query_parameters::{
-        CreateImageOptionsBuilder, ListContainersOptionsBuilder, ListImagesOptionsBuilder,
-        RemoveImageOptionsBuilder,
+        CreateImageOptionsBuilder, InspectImageOptions, ListContainersOptionsBuilder,
+        ListImagesOptionsBuilder, RemoveImageOptionsBuilder,
     },
 };
 use futures_util::StreamExt;
@@ -49,7 +49,9 @@ impl Connection {
         if !is_image_reference(reference) {
             return Err(context.refused("invalid image reference"));
         }
-        let inspect = |api: Arc<Api>| async move { api.docker.inspect_image(reference).await };
+        let inspect = |api: Arc<Api>| async move {
+            api.docker.inspect_image(reference, None::<InspectImageOptions>).await
+        };
         match self.try_call(&context, self.limits.read, inspect).await? {
             Ok(image) => Ok(Some(image)),
             Err(error) if is_status(&error, 404) => Ok(None),

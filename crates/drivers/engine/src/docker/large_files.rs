@@ -193,7 +193,7 @@ impl DockerEngine {
                 let _ = sender.send(Ok(chunk)).await;
             }
             if left == 0 {
-                let digest = format!("sha256:{:x}", hash.finalize());
+                let digest = format!("sha256:{}", hex::encode(hash.finalize()));
                 return Ok(VolumeFile::Large { digest, size });
             }
             let next = chunks.try_next().await.map_err(|it| self.classify(context, it))?;

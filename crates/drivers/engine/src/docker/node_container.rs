@@ -275,7 +275,10 @@ impl NodeContainer {
         let context = OperationContext::container("start", &self.name);
         self.connection
             .call(&context, self.connection.limits.write, |api| async move {
-                api.docker.start_container(&self.name, None::<StartContainerOptions>).await
+                api.docker
+                    .start_container(&self.name, None::<StartContainerOptions>)
+                    .await
+                    .map(drop)
             })
             .await
     }
@@ -316,7 +319,7 @@ impl NodeContainer {
         self.connection
             .call(&context, timeout + RESPONSE_GRACE, |api| {
                 let options = options.clone();
-                async move { api.docker.stop_container(&self.name, Some(options)).await }
+                async move { api.docker.stop_container(&self.name, Some(options)).await.map(drop) }
             })
             .await
     }

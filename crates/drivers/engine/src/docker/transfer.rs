@@ -12,7 +12,9 @@ use std::{
 };
 
 use async_trait::async_trait;
-use bollard::query_parameters::{ImportImageOptionsBuilder, TagImageOptionsBuilder};
+use bollard::query_parameters::{
+    ExportImageOptions, ImportImageOptionsBuilder, TagImageOptionsBuilder,
+};
 use futures_util::StreamExt;
 use serde_json::json;
 use smr_model::DiskSpace;
@@ -204,7 +206,7 @@ impl DockerEngine {
         let context = OperationContext::image("save", id);
         let (api, id) = (self.connection.api().await?, id.to_owned());
         let endpoint = self.connection.endpoint.clone();
-        let chunks = api.docker.export_image(&id);
+        let chunks = api.docker.export_image(&id, None::<ExportImageOptions>);
         let classified =
             chunks.map(move |chunk| chunk.map_err(|e| super::classify(&endpoint, &context, e)));
         Ok(classified.boxed())

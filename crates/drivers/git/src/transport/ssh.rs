@@ -72,7 +72,8 @@ async fn connect(session: &Arc<Session>) -> Result<client::Handle<HostKeyVerifie
     let key = decode_secret_key(private_key.expose_secret(), passphrase)
         .map_err(|error| Error::Key { why: error.to_string() })?;
     let known = source.host_key.clone();
-    let config = client::Config { preferred: preferred(known.as_deref()), ..Default::default() };
+    let mut config = client::Config::default();
+    config.preferred = preferred(known.as_deref());
     let target = (address.host.as_str(), address.port.unwrap_or(DEFAULT_PORT));
     let guard = HostKeyVerifier { session: Arc::clone(session), known: known.clone() };
     let connected = client::connect(Arc::new(config), target, guard).await;

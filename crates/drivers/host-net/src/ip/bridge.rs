@@ -96,7 +96,7 @@ impl RouteNetlink {
             IpAddr::V6(_) => None,
         };
         let mut request =
-            self.handle.address().add(link.index, address.addr(), address.prefix_len());
+            self.handle.address().add_ip(link.index, address.addr(), address.prefix_len());
         if let Some(broadcast) = broadcast {
             use rtnetlink::packet_route::address::AddressAttribute;
             request.message_mut().attributes.push(AddressAttribute::Broadcast(broadcast));
@@ -125,7 +125,7 @@ impl RouteNetlink {
             return Ok(None);
         }
         let previous = snapshots.0.get(name).cloned().unwrap_or_default();
-        let mut message = LinkBridge::new(name);
+        let mut message = LinkBridge::new(name).up();
         if !previous.mac.is_empty() {
             message = message.address(previous.mac);
         }
@@ -138,7 +138,7 @@ impl RouteNetlink {
         self.add_address(&link, gateway).await?;
         let mut ports = 0;
         for port in previous.ports {
-            let message = LinkUnspec::new_with_index(port).controller(link.index).up().build();
+            let message = LinkUnspec::new_with_ifindex(port).controller(link.index).up().build();
             // The port is gone if its container has exited.
             if self.handle.link().change(message).execute().await.is_ok() {
                 ports += 1;

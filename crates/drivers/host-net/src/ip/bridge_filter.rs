@@ -20,7 +20,7 @@ impl RouteNetlink {
     }
 
     async fn set_filter(&self, name: &str, is_on: bool) -> Result<(), HostError> {
-        let message = LinkBridge::new(name).nf_call_iptables(is_on).build();
+        let message = LinkBridge::new(name).up().nf_call_iptables(is_on).build();
         let changed = self.handle.link().change(message).execute().await;
         changed.map_err(|error| {
             netlink_error(format!("configure packet filtering on bridge `{name}`"), error)

@@ -3,17 +3,15 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use futures_util::TryStreamExt as _;
 use ipnet::IpNet;
-use rtnetlink::{
-    IpVersion,
-    packet_route::{
-        route::{RouteHeader, RouteProtocol},
-        rule::{RuleAction, RuleAttribute, RuleMessage},
-    },
+use rtnetlink::packet_route::{
+    AddressFamily,
+    route::{RouteHeader, RouteProtocol},
+    rule::{RuleAction, RuleAttribute, RuleMessage},
 };
 
 use super::{EnsureOutcome, HostError, ROUTE_PROTOCOL, RouteNetlink, netlink_error};
+use crate::dump;
 
 /// The rule priority: ahead of Tailscale's rules, which start at 5210.
 const PRIORITY: u32 = 5153;
@@ -26,10 +24,10 @@ impl RouteNetlink {
         cidrs: &[IpNet],
         outcome: &mut EnsureOutcome,
     ) -> Result<(), HostError> {
-        for version in [IpVersion::V4, IpVersion::V6] {
-            let is_v4 = matches!(version, IpVersion::V4);
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            let is_v4 = family == AddressFamily::Inet;
             // A kernel without policy routing needs no rules and rejects them.
-            let Some(existing) = self.our_rules(version, PRIORITY).await? else { continue };
+            let Some(existing) = self.our_rules(family, PRIORITY).await? else { continue };
             let wanted = cidrs.iter().filter(|range| range.addr().is_ipv4() == is_v4);
             self.change_rules(existing, wanted.copied().collect(), outcome).await?;
         }
@@ -52,9 +50,7 @@ impl RouteNetlink {
             outcome.changes.push(format!("routing rule for `{range}` deleted"));
         }
         for range in missing {
-            let mut request = self.handle.rule().add();
-            *request.message_mut() = rule(range);
-            let added = request.execute().await;
+            let added = self.handle.rule().add(rule(range)).execute().await;
             added.map_err(|error| {
                 netlink_error(format!("add a routing rule for `{range}`"), error)
             })?;
@@ -65,8 +61,8 @@ impl RouteNetlink {
 
     /// Deletes the rules for all ranges.
     pub(super) async fn remove_rules(&self) -> Result<(), HostError> {
-        for version in [IpVersion::V4, IpVersion::V6] {
-            for message in self.our_rules(version, PRIORITY).await?.unwrap_or_default() {
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            for message in self.our_rules(family, PRIORITY).await?.unwrap_or_default() {
                 self.delete_rule(message).await?;
             }
         }
@@ -81,13 +77,14 @@ impl RouteNetlink {
     /// Lists our rules with this priority. Returns `None` if the kernel lacks policy routing or this IP version.
     pub(super) async fn our_rules(
         &self,
-        version: IpVersion,
+        family: AddressFamily,
         priority: u32,
     ) -> Result<Option<Vec<RuleMessage>>, HostError> {
         let is_wanted = |it: &RuleMessage| {
             is_ours(it) && it.attributes.contains(&RuleAttribute::Priority(priority))
         };
-        let found = self.handle.rule().get(version).execute().try_collect::<Vec<_>>().await;
+        let found =
+            dump::collect(|| self.handle.rule().dump().match_family(family).execute()).await;
         match found.map_err(|error| netlink_error("list routing rules", error)) {
             Ok(found) => Ok(Some(found.into_iter().filter(is_wanted).collect())),
             // EOPNOTSUPP, EAFNOSUPPORT
@@ -104,8 +101,8 @@ impl RouteNetlink {
 fn rule(range: IpNet) -> RuleMessage {
     let mut message = RuleMessage::default();
     message.header.family = match range.addr() {
-        IpAddr::V4(_) => rtnetlink::packet_route::AddressFamily::Inet,
-        IpAddr::V6(_) => rtnetlink::packet_route::AddressFamily::Inet6,
+        IpAddr::V4(_) => AddressFamily::Inet,
+        IpAddr::V6(_) => AddressFamily::Inet6,
     };
     message.header.dst_len = range.prefix_len();
     message.header.table = RouteHeader::RT_TABLE_MAIN;

@@ -8,7 +8,7 @@ use std::{
 
 use ipnet::IpNet;
 use rtnetlink::{
-    IpVersion, RouteMessageBuilder,
+    RouteMessageBuilder,
     packet_route::{
         AddressFamily,
         route::{RouteAttribute, RouteMessage, RouteProtocol, RouteType},
@@ -75,8 +75,8 @@ impl RouteNetlink {
             added.map_err(|error| netlink_error(action, error))?;
             outcome.changes.push(format!("route `{network}` added to table {TABLE}"));
         }
-        for version in [IpVersion::V4, IpVersion::V6] {
-            for message in self.our_rules(version, TABLE).await?.unwrap_or_default() {
+        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+            for message in self.our_rules(family, TABLE).await?.unwrap_or_default() {
                 if !read_selector(&message).is_some_and(|selector| rules.remove(&selector)) {
                     self.delete_rule(message).await?;
                     outcome.changes.push(format!("a routing rule for table {TABLE} deleted"));
@@ -84,8 +84,7 @@ impl RouteNetlink {
             }
         }
         for selector in rules {
-            let mut request = self.handle.rule().add();
-            *request.message_mut() = rule(selector);
+            let request = self.handle.rule().add(rule(selector));
             let action = format!("add a routing rule for table {TABLE}");
             request.execute().await.map_err(|error| netlink_error(action, error))?;
             outcome.changes.push(format!("a routing rule for table {TABLE} added"));
@@ -110,9 +109,8 @@ impl RouteNetlink {
 fn transit_route(network: IpNet, next_hop: NextHop) -> RouteMessage {
     let mut message = match next_hop {
         NextHop::Blackhole => fallback(network),
-        NextHop::Throw => RouteMessageBuilder::<IpAddr>::new()
+        NextHop::Throw => RouteMessageBuilder::<IpAddr>::new_static()
             .destination_prefix(network.network(), network.prefix_len())
-            .expect("a network's length fits its family")
             .kind(RouteType::Throw)
             .protocol(RouteProtocol::from(ROUTE_PROTOCOL))
             .build(),

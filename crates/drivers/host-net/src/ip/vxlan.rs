@@ -2,9 +2,8 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use futures_util::TryStreamExt;
 use rtnetlink::{
-    LinkVxlan,
+    LinkVxlan, NeighbourMessageBuilder,
     packet_route::{
         AddressFamily,
         neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage},
@@ -12,7 +11,7 @@ use rtnetlink::{
 };
 
 use super::{Link, RouteNetlink, alias, is_tagged, is_unfinished, netlink_error};
-use crate::{EnsureOutcome, HostError, Vxlan};
+use crate::{EnsureOutcome, HostError, Vxlan, dump};
 
 impl RouteNetlink {
     /// Creates the VXLAN device, or recreates it if its parameters differ.
@@ -75,12 +74,10 @@ impl RouteNetlink {
 
         for bridge in [false, true] {
             let family = if bridge { AddressFamily::Bridge } else { AddressFamily::Unspec };
-            let request = self.handle.neighbours().get().set_address_family(family);
-            let found: Vec<NeighbourMessage> = request
-                .execute()
-                .try_collect()
-                .await
-                .map_err(|error| netlink_error("list neighbours", error))?;
+            let found =
+                dump::collect(|| self.handle.neighbour().dump().match_family(family).execute())
+                    .await
+                    .map_err(|error| netlink_error("list neighbours", error))?;
 
             let set = if bridge { &mut forwards } else { &mut neighbours };
             for message in found.into_iter().filter(|message| message.header.ifindex == link.index)
@@ -91,7 +88,7 @@ impl RouteNetlink {
                 }
                 let action = || format!("delete neighbour `{address}` of `{}`", link.name);
                 self.handle
-                    .neighbours()
+                    .neighbour()
                     .del(message)
                     .execute()
                     .await
@@ -101,12 +98,12 @@ impl RouteNetlink {
         }
 
         for (gateway, mac) in neighbours {
-            let request = self
-                .handle
-                .neighbours()
-                .add(link.index, gateway)
+            let message = NeighbourMessageBuilder::new()
+                .ifindex(link.index)
+                .destination(gateway)
                 .link_layer_address(&mac)
-                .replace();
+                .build();
+            let request = self.handle.neighbour().replace(message);
             request
                 .execute()
                 .await
@@ -115,13 +112,14 @@ impl RouteNetlink {
         }
 
         for (remote, mac) in forwards {
-            let request = self
-                .handle
-                .neighbours()
-                .add_bridge(link.index, &mac)
+            let message = NeighbourMessageBuilder::new()
+                .family(AddressFamily::Bridge)
+                .ifindex(link.index)
+                .link_layer_address(&mac)
                 .destination(remote)
                 .flags(NeighbourFlags::Own)
-                .replace();
+                .build();
+            let request = self.handle.neighbour().replace(message);
             request.execute().await.map_err(|error| {
                 netlink_error(format!("add forwarding entry to `{remote}`"), error)
             })?;
@@ -140,13 +138,6 @@ fn read_neighbour(message: &NeighbourMessage) -> Option<(IpAddr, Vec<u8>)> {
             }
             NeighbourAttribute::Destination(NeighbourAddress::Inet6(ip)) => {
                 address = Some(IpAddr::V6(*ip))
-            }
-            // Forwarding entries have addresses without a family.
-            NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
-                address = <[u8; 4]>::try_from(bytes.as_slice())
-                    .map(IpAddr::from)
-                    .or_else(|_| <[u8; 16]>::try_from(bytes.as_slice()).map(IpAddr::from))
-                    .ok();
             }
             NeighbourAttribute::LinkLayerAddress(bytes) => mac = bytes.clone(),
             _ => {}

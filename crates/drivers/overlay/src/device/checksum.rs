@@ -5,11 +5,10 @@
 /// The sum is kept in native byte order; [`fold`] converts it to wire order.
 pub(super) fn add(data: &[u8], sum: u64) -> u64 {
     let mut sum = sum;
-    let mut words = data.chunks_exact(4);
-    for word in &mut words {
-        sum += u64::from(u32::from_ne_bytes([word[0], word[1], word[2], word[3]]));
+    let (words, rest) = data.as_chunks();
+    for word in words {
+        sum += u64::from(u32::from_ne_bytes(*word));
     }
-    let rest = words.remainder();
     if !rest.is_empty() {
         let mut word = [0; 4];
         word[..rest.len()].copy_from_slice(rest);

@@ -174,7 +174,7 @@ fn read_network(context: &DeviceContext, socket: usize) -> io::Result<()> {
         }
         let table = context.plane.table();
         for _ in 0..READS_PER_POLL {
-            let mut chunks = buffers.chunks_exact_mut(MAX_DATAGRAM_BYTES);
+            let mut chunks = buffers.as_chunks_mut::<MAX_DATAGRAM_BYTES>().0.iter_mut();
             let mut slices: [IoSliceMut<'_>; DATAGRAMS_PER_READ] = std::array::from_fn(|_| {
                 IoSliceMut::new(chunks.next().expect("the buffer has one chunk per datagram"))
             });

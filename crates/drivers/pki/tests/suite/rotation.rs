@@ -237,5 +237,5 @@ fn a_ca_loads_only_from_a_ca_certificate_and_its_matching_key() {
         refused(&kim.certificate_pem(), kim.key().to_pem().expose_secret()),
         "the certificate in the backup is not a CA certificate"
     );
-    assert!(TrustBundle::from_pem(&one.certificate_pem(), "the test").unwrap() == one.trust());
+    assert_eq!(TrustBundle::from_pem(&one.certificate_pem(), "the test").unwrap(), one.trust());
 }

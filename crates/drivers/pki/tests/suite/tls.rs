@@ -74,7 +74,7 @@ async fn without_a_certificate_there_is_no_connection() {
     let cluster = Cluster::new();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate(&cluster.authority.certificate_pem())).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = smr_pki::provider();
     let client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

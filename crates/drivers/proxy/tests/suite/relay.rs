@@ -209,7 +209,7 @@ async fn a_reply_comes_from_the_address_that_the_client_used() {
         client.send_to(&datagram, entry).await.unwrap();
         let (received, session) = receive(&backend).await;
         backend.send_to(&received, session).await.unwrap();
-        assert!(receive(&client).await == (datagram, entry));
+        assert_eq!(receive(&client).await, (datagram, entry));
     }
 }
 

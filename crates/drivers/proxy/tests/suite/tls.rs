@@ -84,7 +84,7 @@ impl ServerCertVerifier for AcceptAll {
 }
 
 pub(crate) fn client(version: &'static SupportedProtocolVersion, protocol: &str) -> TlsConnector {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = smr_https::provider();
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[version])
         .unwrap()
@@ -316,7 +316,7 @@ async fn the_challenge_for_a_first_certificate_is_answered_over_tls() {
 #[tokio::test]
 async fn an_https_backend_may_have_any_certificate_and_omit_close_notify() {
     let key = issue("localhost");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = smr_https::provider();
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -339,7 +339,7 @@ async fn an_https_backend_may_have_any_certificate_and_omit_close_notify() {
 
 /// Returns a route to a target that shows this certificate.
 async fn https_target((chain, key): &(String, String), cas: Option<TargetCas>) -> Route {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = smr_https::provider();
     let resolver = rustls::sign::SingleCertAndKey::from(certified_key(chain, key).unwrap());
     let config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -1,6 +1,6 @@
 //! Shared test support: keys, files written by `sops` 3.11, and a small encryptor for other cases.
 
-use aes_gcm::{AeadInPlace, AesGcm, KeyInit, aead::consts::U32, aes::Aes256};
+use aes_gcm::{AeadInOut, AesGcm, KeyInit, aead::consts::U32, aes::Aes256};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::Value;
 use sha2::{Digest, Sha512};
@@ -36,7 +36,8 @@ pub(crate) fn seal(value: &[u8], kind: &str, place: &str) -> String {
     let nonce = [7; 32];
     let mut bytes = value.to_vec();
     let cipher = AesGcm::<Aes256, U32>::new(&DATA_KEY.into());
-    let tag = cipher.encrypt_in_place_detached(&nonce.into(), place.as_bytes(), &mut bytes);
+    let tag =
+        cipher.encrypt_inout_detached(&nonce.into(), place.as_bytes(), bytes.as_mut_slice().into());
     let [data, nonce, tag] =
         [&bytes[..], &nonce, &tag.expect("short")].map(|bytes| STANDARD.encode(bytes));
     format!("ENC[AES256_GCM,data:{data},iv:{nonce},tag:{tag},type:{kind}]")
@@ -52,7 +53,7 @@ pub(crate) fn header(counted: &[u8]) -> String {
     let age = file("some.yaml");
     let age =
         &age[age.find("    age:").expect("keys")..age.find("    lastmodified").expect("time")];
-    let digest = format!("{:X}", Sha512::digest(counted));
+    let digest = hex::encode_upper(Sha512::digest(counted));
     let digest = seal(digest.as_bytes(), "str", WRITTEN_AT);
     format!("sops:\n{age}    lastmodified: \"{WRITTEN_AT}\"\n    mac: {digest}\n")
 }

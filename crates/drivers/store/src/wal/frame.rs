@@ -127,7 +127,7 @@ pub(crate) fn frame_head(head: &[u8], salt: u64, offset: u64) -> Option<(u32, u3
     let length = read_u32(head, 4)?;
     let is_valid =
         head.get(..4)? == FRAME_MAGIC && read_u32(head, 8)? == checksum(salt, offset, length, &[]);
-    Some((length, read_u32(head, 12)?)).filter(|_| is_valid)
+    is_valid.then_some((length, read_u32(head, 12)?))
 }
 
 /// The header of a log file.
@@ -175,7 +175,7 @@ pub(crate) fn read_header(file: &[u8]) -> Result<Header, HeaderFault> {
 
 /// Encodes the payload of an entry, without its log ID.
 pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
-    postcard::to_stdvec(&entry.payload).expect("a log entry always serializes")
+    postcard::to_vec(&entry.payload).expect("a log entry always serializes")
 }
 
 pub(crate) fn decode_entry(log_id: LogId, body: &[u8]) -> Option<Entry> {

@@ -41,7 +41,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if rate > 0 {
         let mut ticks = tokio::time::interval(Duration::from_secs(1) / rate);
         tokio::spawn(async move {
-            for change in 0.. {
+            for change in 0..usize::MAX {
                 ticks.tick().await;
                 cluster.change(change);
             }

@@ -40,7 +40,7 @@ async fn rig(read_only: bool) -> Rig {
 }
 
 async fn rig_of(cluster: Played, read_only: bool) -> Rig {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    smr_pki::install_provider();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let options = Options { read_only, version: "1".to_owned() };
@@ -378,7 +378,7 @@ impl ServingNode for Node {
 
 /// Starts a node's dashboard and a client that trusts its certificate.
 async fn node(role: Role) -> (Node, DashboardListener, Client) {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    smr_pki::install_provider();
     let (day, now) = (Duration::from_hours(24), Timestamp::now());
     let authority = Authority::create(day * 2, now).unwrap();
     let own = authority.issue(&Subject::node("n", &[], &[]).unwrap(), day, now).unwrap();

@@ -25,7 +25,7 @@ impl<T> Versions<T> {
     /// Returns `None` if a version is unreadable.
     fn read(change: &smr_state::Event, decode: impl Fn(&KeyValue) -> Option<T>) -> Option<Self> {
         let version = |kv: Option<&KeyValue>| kv.map_or(Some(None), |kv| decode(kv).map(Some));
-        let written = Some(&change.kv).filter(|_| change.kind == EventKind::Put);
+        let written = (change.kind == EventKind::Put).then_some(&change.kv);
         Some(Self { old: version(change.prev.as_ref())?, new: version(written)? })
     }
 

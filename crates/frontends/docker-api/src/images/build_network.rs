@@ -88,8 +88,7 @@ fn hosts<'a>(members: &'a [Container], network: &str) -> BTreeMap<&'a str, &'a s
         let Some(address) = member.status.addresses.get(network) else { continue };
         let (spec, object) = (member.spec(), &member.object.definition.meta.name);
         let joined = spec.networks.iter().filter(|it| it.name == network);
-        let names =
-            [&member.name].into_iter().chain(Some(object).filter(|_| !member.is_standalone()));
+        let names = [&member.name].into_iter().chain((!member.is_standalone()).then_some(object));
         let names = names.chain(&spec.aliases).chain(joined.flat_map(|it| &it.aliases));
         hosts.extend(names.filter(|it| is_host_name(it)).map(|it| (it.as_str(), address.as_str())));
     }

@@ -24,7 +24,7 @@ fn convert(mut body: Value) -> Result<(Value, Vec<String>)> {
     let mounts = [MountedPath { volume, destination, ..MountedPath::default() }];
     let db = Neighbor { name: "db", object: Some(container_key("d")), node: 2, mounts: &mounts };
     for reference in request.references.clone() {
-        request.resolve(&reference, Some(&db).filter(|_| reference.target == "db"))?;
+        request.resolve(&reference, (reference.target == "db").then_some(&db))?;
     }
     let definition = serde_json::to_value(request.to_definition(ID, "web", 1)?).unwrap();
     Ok((definition["spec"].clone(), request.warnings))

@@ -299,7 +299,7 @@ fn forget<K: Ord>(map: &mut BTreeMap<K, BTreeSet<u32>>, key: &K, at: u32) {
 /// Returns the FNV-1a hash of group and name. It determines `random` placement, so it must never
 /// change.
 fn seed(group: &str, name: &str) -> u64 {
-    let bytes = group.bytes().chain([b'/']).chain(name.bytes());
+    let bytes = group.bytes().chain(*b"/").chain(name.bytes());
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     })

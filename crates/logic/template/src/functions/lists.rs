@@ -83,8 +83,8 @@ fn new_dict(_: &Environment, arguments: &[Value]) -> Outcome {
         return Err(argument_error("expected key-value pairs, but the last key has no value"));
     }
     let mut entries = Dict::new();
-    for (pair, item) in arguments.chunks_exact(2).enumerate() {
-        entries.insert(Arc::from(text(arguments, pair * 2)?), item[1].clone());
+    for (pair, [_, value]) in arguments.as_chunks().0.iter().enumerate() {
+        entries.insert(Arc::from(text(arguments, pair * 2)?), value.clone());
     }
     Ok(Value::from(entries))
 }

@@ -67,7 +67,9 @@ impl Anomaly {
         let line = text.trim_end_matches(['\n', ' ']);
         // Multi-line values are file contents and stay as they are; an escape sequence shows that
         // the character is intended.
-        if line.contains('\n') || (style == ScalarStyle::DoubleQuoted && raw.contains('\\')) {
+        if line.contains('\n')
+            || (matches!(style, ScalarStyle::DoubleQuoted { .. }) && raw.contains('\\'))
+        {
             return None;
         }
         let (first, last) = (line.chars().next()?, line.chars().next_back()?);
@@ -77,7 +79,7 @@ impl Anomaly {
         if let Some(unseen) = invisible_char_name(last) {
             return Some(Self::InvisibleEdge { unseen, is_last: true });
         }
-        if style != ScalarStyle::Plain {
+        if !matches!(style, ScalarStyle::Plain { .. }) {
             return None;
         }
         if matches!(line, "~" | "null" | "Null" | "NULL") && !raw.is_empty() {

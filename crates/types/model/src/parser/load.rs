@@ -49,13 +49,13 @@ pub(super) fn load(text: &str, report: &mut Reporter) -> Vec<Loaded> {
     for step in Parser::new_from_str(text) {
         let step = match step {
             Ok((event, span)) => {
-                if let Event::DocumentStart(..) = event {
+                if let Event::DocumentStart { .. } = event {
                     number += 1;
                     loader.report.document = number;
                 }
-                let end = matches!(event, Event::DocumentEnd);
+                let end = matches!(event, Event::DocumentEnd { .. });
                 if let Some(last) = span.byte_range() {
-                    before = LastToken { last, is_text: matches!(event, Event::Scalar(..)) };
+                    before = LastToken { last, is_text: matches!(event, Event::Scalar { .. }) };
                 }
                 let result = loader.event(event, &span);
                 if end && let Some(node) = loader.root.take().filter(|n| !n.is_null()) {
@@ -120,24 +120,24 @@ impl Loader<'_> {
     fn event(&mut self, event: Event<'_>, span: &Span) -> Result<(), SyntaxError> {
         let start = position(span.start);
         match event {
-            Event::DocumentStart(..) => {
+            Event::DocumentStart { .. } => {
                 self.anchors.clear();
                 self.stack.clear();
                 self.root = None;
             }
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 let node = self.scalar(text.into_owned(), style, tag.as_deref(), anchor, span);
                 return self.complete(node, anchor);
             }
-            Event::SequenceStart(_, anchor, tag) => {
+            Event::SequenceStart { anchor_id: anchor, tag, .. } => {
                 self.open(start, anchor, tag.as_deref(), Inner::List(Vec::new()))?;
             }
-            Event::MappingStart(style, anchor, tag) => {
+            Event::MappingStart { style, anchor_id: anchor, tag, .. } => {
                 let flow = style == StructureStyle::Flow;
                 let map = Mapping { flow, ..Mapping::default() };
                 self.open(start, anchor, tag.as_deref(), Inner::Map(map))?;
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 if let Some(Frame { start, anchor, anomaly, inner }) = self.stack.pop() {
                     let content = match inner {
                         Inner::List(items) => Content::List(items),
@@ -146,7 +146,7 @@ impl Loader<'_> {
                     return self.complete(Node { position: start, content, anomaly }, anchor);
                 }
             }
-            Event::Alias(id) => {
+            Event::Alias { anchor_id: id, .. } => {
                 let node = self.alias(id, start)?;
                 return self.complete(node, 0);
             }
@@ -164,7 +164,7 @@ impl Loader<'_> {
         span: &Span,
     ) -> Node {
         let raw = span.slice(self.text).unwrap_or_default();
-        let is_plain = style == ScalarStyle::Plain;
+        let is_plain = matches!(style, ScalarStyle::Plain { .. });
         let plain = is_plain && !tag.is_some_and(|tag| tag.is_yaml_core_schema_tag("str"));
         let anomaly = match tag.and_then(|tag| Anomaly::from_tag(tag, is_plain)) {
             None if anchor != 0 && is_plain && raw.is_empty() => Some(Anomaly::Anchor),

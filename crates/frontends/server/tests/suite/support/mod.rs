@@ -153,7 +153,7 @@ pub(crate) fn client(credentials: &Credentials) -> reqwest::Client {
 
 /// Returns a client that trusts the server but presents no certificate.
 pub(crate) fn client_without_certificate(lab: &Lab) -> reqwest::Client {
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    smr_pki::install_provider();
     let authority = lab.authority.certificate_pem();
     let root = reqwest::Certificate::from_pem(authority.as_bytes()).unwrap();
     reqwest::Client::builder().tls_certs_only([root]).build().unwrap()
