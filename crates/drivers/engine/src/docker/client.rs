@@ -4,7 +4,7 @@
 use std::{
     io,
     path::PathBuf,
-    sync::{Arc, OnceLock, PoisonError, RwLock},
+    sync::{Arc, PoisonError, RwLock},
     time::Duration,
 };
 
@@ -241,7 +241,6 @@ async fn negotiate(
     endpoint: &Endpoint,
     guard: &Arc<SocketActivationGuard>,
 ) -> Result<Api, ApiError> {
-    let prefix = Arc::new(OnceLock::new());
     let docker = match endpoint {
         Endpoint::Unix(path) => {
             let path: Arc<std::path::Path> = path.as_path().into();
@@ -253,17 +252,17 @@ async fn negotiate(
                     UnixStream::connect(path).await.map(TokioIo::new)
                 })
             });
-            pooled(connector, "http://docker", Arc::clone(&prefix))?
+            pooled(connector, "http://docker")?
         }
         Endpoint::Tcp(address) => {
             let mut connector = HttpConnector::new();
             connector.set_connect_timeout(Some(Duration::from_secs(10)));
             connector.set_keepalive(Some(Duration::from_secs(30)));
             connector.set_nodelay(true);
-            pooled(connector, &format!("http://{address}"), Arc::clone(&prefix))?
+            pooled(connector, &format!("http://{address}"))?
         }
     };
-    let newest = ApiVersion(API_DEFAULT_VERSION.major_version, API_DEFAULT_VERSION.minor_version);
+    let docker = docker.negotiate_version().await?;
     let reported = docker.version().await?;
     // A node that took a cluster for its engine would pass every request on to itself.
     if reported.components.iter().flatten().any(|component| component.name == "smr") {
@@ -271,17 +270,16 @@ async fn negotiate(
         return Err(ApiError::IOError { err: io::Error::other(message) });
     }
     let min_version = reported.min_api_version.as_deref().and_then(ApiVersion::parse);
-    let offered = reported.api_version.as_deref().and_then(ApiVersion::parse);
-    let version = offered.ok_or(ApiError::APIVersionParseError {})?.min(newest);
-    let _ = prefix.set(format!("/v{version}"));
+    let agreed = docker.client_version();
+    let version = ApiVersion(agreed.major_version, agreed.minor_version);
     guard.record_response();
     Ok(Api { docker, version, min_version: min_version.unwrap_or(ApiVersion::OLDEST) })
 }
 
-/// Builds a client with connection pooling and versioned paths, neither of which bollard provides.
+/// Builds a client with connection pooling, which bollard lacks.
 /// Bollard's own timeout is effectively disabled, because it has one-second resolution and also
 /// applies to streams.
-fn pooled<C>(connector: C, base: &str, prefix: Arc<OnceLock<String>>) -> Result<Docker, ApiError>
+fn pooled<C>(connector: C, base: &str) -> Result<Docker, ApiError>
 where
     C: Connect + Clone + Send + Sync + 'static,
 {
@@ -292,22 +290,10 @@ where
         .pool_max_idle_per_host(32)
         .build(connector);
     let transport = move |mut request: BollardRequest| {
-        if let Some(prefix) = prefix.get()
-            && let Some(uri) = with_prefix(request.uri(), prefix)
-        {
-            *request.uri_mut() = uri;
-        }
         url_safe_credentials(&mut request);
         client.request(request).map_err(ApiError::from)
     };
     Docker::connect_with_custom_transport(transport, Some(base), NO_LIMIT, API_DEFAULT_VERSION)
-}
-
-fn with_prefix(uri: &Uri, prefix: &str) -> Option<Uri> {
-    let path = uri.path_and_query()?;
-    let mut parts = uri.clone().into_parts();
-    parts.path_and_query = Some(format!("{prefix}{path}").parse().ok()?);
-    Uri::from_parts(parts).ok()
 }
 
 /// Converts the auth header to URL-safe base64. Bollard uses the standard alphabet, which engines
@@ -335,12 +321,5 @@ mod tests {
         assert_eq!(Endpoint::parse("unix:///run/docker.sock"), socket);
         assert_eq!(Endpoint::parse("tcp://h:2375"), Endpoint::Tcp("h:2375".into()));
         assert_eq!(Endpoint::parse("http://h:2375/"), Endpoint::Tcp("h:2375".into()));
-    }
-
-    #[test]
-    fn the_version_goes_before_the_path_and_keeps_the_query() {
-        let uri: Uri = "http://docker/containers/json?all=true".parse().unwrap();
-        let versioned = with_prefix(&uri, "/v1.41").unwrap();
-        assert_eq!(versioned.to_string(), "http://docker/v1.41/containers/json?all=true");
     }
 }
