@@ -79,7 +79,7 @@ impl ServerCertVerifier for AcceptAll {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        vec![SignatureScheme::ECDSA_NISTP256_SHA256]
+        smr_https::provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

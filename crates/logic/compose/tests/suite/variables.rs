@@ -126,7 +126,7 @@ services:
     let found = read(&[("compose.yaml", compose)], &options(&[("OTHER", "1")]));
     assert_eq!(found.errors.lines().count(), 1, "{}", found.errors);
     assert!(found.errors.contains("`smrctl var set shop KEY`"), "{}", found.errors);
-    assert_eq!(found.used.inactive, ["TOOL".to_owned()].into());
+    assert_eq!(found.used.inactive, ["DEBUG", "TOOL"].map(str::to_owned).into());
     assert_eq!(found.used.unset[0].key.as_deref(), Some("KEY"));
 
     assert_eq!(read(&[("compose.yaml", compose)], &options(&[])).errors, "");
