@@ -266,6 +266,8 @@ let
     fileset.unions = map (
       path: if builtins.pathExists path then path else throw "${toString path} does not exist"
     );
+    fileset.maybeMissing = path: path;
+    fileset.difference = whole: _: whole;
     fileset.toSource =
       { root, fileset }: map (path: lib.removePrefix "${toString root}/" (toString path)) fileset;
     removePrefix =

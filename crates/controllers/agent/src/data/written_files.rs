@@ -121,7 +121,8 @@ impl Backups<'_> {
         }
         if !files.large_paths().is_empty() {
             // The save of the present data has left its own there.
-            self.in_helper(&words(&format!("find {OUTGROWN} -mindepth 1 -delete"))).await?;
+            let clear = r#"rm -rf -- "$1"/* "$1"/.[!.]* "$1"/..?*"#;
+            self.in_helper(&shell(clear, [OUTGROWN.to_owned()])).await?;
             let restore = format!(
                 "restore {}:{OUTGROWN} --target {OUTGROWN} --json --no-lock --verify",
                 saved.selector

@@ -364,7 +364,8 @@ impl DockerEngine {
         if spec.files.is_empty() {
             return Ok(());
         }
-        let archive = files::archive(&spec.files).map_err(|e| context.refused(e.to_string()))?;
+        let owned = self.owned_files(context, id, spec).await?;
+        let archive = files::archive(&owned).map_err(|e| context.refused(e.to_string()))?;
         self.upload(context, id, "/", archive).await
     }
 

@@ -1,7 +1,7 @@
-//! Fills new volumes, and gives them to the user of their container, whom only the image may name.
+//! Fills new volumes, and gives them and writable files to the user of their container, whom only the image may name.
 
 use bollard::query_parameters::InspectContainerOptions;
-use smr_model::{EngineSpec, FileDirectory, Mount};
+use smr_model::{ContainerFile, EngineSpec, FileDirectory, Mount};
 
 use super::{
     DockerEngine,
@@ -105,10 +105,7 @@ impl DockerEngine {
         if seed.owner.is_some() || (!seed.is_synced && seed.default_owner.is_none()) {
             return Ok(seed);
         }
-        let found = self.connection.call(context, self.connection.limits.read, |api| async move {
-            api.docker.inspect_container(id, None::<InspectContainerOptions>).await
-        });
-        let user = found.await?.config.and_then(|it| it.user).unwrap_or_default();
+        let user = self.user_of(context, id).await?;
 
         // In the container itself, the volume hides the image's directory.
         let helper = self.create_mount_helper(context, &new_name(), image, Vec::new()).await?;
@@ -116,17 +113,55 @@ impl DockerEngine {
         let of_image = self.archive_head(context, &helper, &seed.target).await;
         self.remove_helper(&helper).await;
 
-        let passwd = match passwd? {
-            Some(VolumeFile::Text(bytes)) => bytes,
-            _ => Vec::new(),
-        };
-        let of_user = ids(&user, &String::from_utf8_lossy(&passwd));
+        let of_user = ids(&user, &text_of(passwd?));
         let of_image = seed.default_owner.and(of_image.ok()).and_then(|head| first_owner(&head));
         seed.owner = first_but_root([of_user, of_image, seed.default_owner]);
         for file in &mut seed.files {
             (file.uid, file.gid) = seed.owner.unwrap_or((file.uid, file.gid));
         }
         Ok(seed)
+    }
+
+    /// Returns the files of a new container. Those that it may change belong to its user, unless they
+    /// are private or have another owner.
+    pub(super) async fn owned_files(
+        &self,
+        context: &OperationContext,
+        id: &str,
+        spec: &EngineSpec,
+    ) -> Result<Vec<ContainerFile>, Error> {
+        let mut files = spec.files.clone();
+        let is_for_user = |file: &ContainerFile| {
+            spec.lasting_paths.contains(&file.path) && file.uid == 0 && file.mode & 0o004 != 0
+        };
+        if !files.iter().any(is_for_user) {
+            return Ok(files);
+        }
+
+        let user = self.user_of(context, id).await?;
+        if !user.is_empty()
+            && let Some(owner) =
+                ids(&user, &text_of(self.read_file(context, id, "/etc/passwd").await?))
+        {
+            for file in files.iter_mut().filter(|file| is_for_user(file)) {
+                (file.uid, file.gid) = owner;
+            }
+        }
+        Ok(files)
+    }
+
+    async fn user_of(&self, context: &OperationContext, id: &str) -> Result<String, Error> {
+        let found = self.connection.call(context, self.connection.limits.read, |api| async move {
+            api.docker.inspect_container(id, None::<InspectContainerOptions>).await
+        });
+        Ok(found.await?.config.and_then(|it| it.user).unwrap_or_default())
+    }
+}
+
+fn text_of(file: Option<VolumeFile>) -> String {
+    match file {
+        Some(VolumeFile::Text(bytes)) => String::from_utf8_lossy(&bytes).into_owned(),
+        _ => String::new(),
     }
 }
 
