@@ -4,7 +4,7 @@
 //! adopt that container, with the data that the user has deleted.
 
 use smr_model::{Definition, Reason, ReasonCode, ReplicaKey};
-use smr_reconcile::{has_read_volumes, named_volumes, read_volumes};
+use smr_reconcile::{has_read_volumes, image_volume, named_volumes, read_volumes};
 
 use crate::{Controller, controller::Scope};
 
@@ -12,11 +12,18 @@ impl Controller {
     /// Follows a row of `VOLUME_REMOVALS`.
     pub(crate) fn apply_volume_removal(&mut self, place: (u64, String), is_pending: bool) {
         if is_pending {
-            self.volume_removals.insert(place);
+            self.volume_removals.insert(place.clone());
         } else {
             self.volume_removals.remove(&place);
         }
         self.mark_users_of_volumes();
+        // No definition shows the volumes of an image, which are named after their replica.
+        let name = &place.1;
+        let owners = self
+            .objects
+            .keys()
+            .filter(|it| name.starts_with(&format!("{}-{}-", it.group, it.name)));
+        self.dirty.extend(owners.map(|owner| (owner.clone(), Scope::Placement)));
     }
 
     /// Marks the objects whose replicas a removal may hold back.
@@ -42,9 +49,12 @@ impl Controller {
         let mut volumes = named_volumes(key, definition, &self.volumes);
         volumes.extend(read_volumes(key, definition, &self.volumes));
 
+        let of_image = image_volume(&key.generated_name(), "");
+        let is_own =
+            |name: &str| name.starts_with(&of_image) || volumes.iter().any(|it| it.source == name);
+
         self.nodes.volume_nodes().iter().filter(|node| node.is_up).find_map(|node| {
-            let mut names = volumes.iter().map(|volume| &volume.source);
-            let name = names.find(|name| self.volume_removals.contains(&(node.id, (*name).clone())))?;
+            let (_, name) = self.volume_removals.iter().find(|it| it.0 == node.id && is_own(&it.1))?;
             let message = format!(
                 "{} has yet to delete the removed volume `{name}`; if that lasts, remove the container that mounts it there",
                 node.name

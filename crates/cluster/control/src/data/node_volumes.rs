@@ -54,6 +54,43 @@ impl DataHandle<'_> {
             .await
     }
 
+    /// Records the removal of a deleted service's image-declared volumes whose nodes are down. Their
+    /// records would pin the next deploy to data that the user has given up.
+    pub(crate) async fn remove_unreachable(
+        self,
+        service: &ObjectKey,
+        volumes: &[&LocatedVolume],
+    ) -> Result<(), Error> {
+        let mut names = std::collections::BTreeSet::new();
+        for volume in volumes {
+            if self
+                .control
+                .row(&HEALTH.key(volume.node))?
+                .is_some_and(|it| it.state == Health::Down)
+            {
+                names.insert(volume.source.clone());
+            }
+        }
+        if names.is_empty() {
+            return Ok(());
+        }
+
+        self.control
+            .update(&service.short(), async |tx| {
+                if !self.control.has_row(&smr_keyspace::OBJECTS.key(service))?
+                    && let Some(part) =
+                        self.control.planner().plan_image_volume_removal(service, &names)?
+                {
+                    for compare in part.compares {
+                        tx.require(compare);
+                    }
+                    tx.extend(part.ops);
+                }
+                Ok::<_, Error>(())
+            })
+            .await
+    }
+
     /// Lists the volumes that nodes have yet to delete, each like a copy that belongs to no replica.
     pub(crate) fn removal_views(self) -> Result<Vec<CopyView>, Error> {
         let rows = self.control.scan(VOLUME_REMOVALS.query())?.kvs;

@@ -172,6 +172,14 @@ impl DataHandle<'_> {
                     }
                 };
                 self.update_volumes(&replica, discard, true).await?;
+
+                let own: Vec<_> = known.volumes.iter().filter(|it| is_own(it)).collect();
+                self.remove_unreachable(&object, &own).await?;
+                for warning in self.postponed_removals(std::slice::from_ref(&object))? {
+                    if !done.warnings.contains(&warning) {
+                        done.warnings.push(warning);
+                    }
+                }
                 done.missing.retain(|key| *key != object);
                 continue;
             }

@@ -48,8 +48,16 @@ impl Jobs {
         let is_local = volume.is_none_or(|it| matches!(it.driver.as_str(), "" | "local"));
         let is_due = is_local && self.control.data().data_plan().is_due_for_removal(name)?;
 
+        let remove = async {
+            match self.engine.remove_volume(name).await {
+                Err(error) if error.class() == ErrorClass::NotOurs => {
+                    self.engine.remove_image_volume(name).await
+                }
+                removed => removed,
+            }
+        };
         let is_deleted = is_due
-            && match self.engine.remove_volume(name).await {
+            && match remove.await {
                 Ok(()) => true,
                 Err(error) if error.class() == ErrorClass::NotOurs => false,
                 Err(error) => return Err(engine_failed(error)),

@@ -123,6 +123,22 @@ async fn a_mounted_file_that_has_outgrown_the_keyspace_passes_to_the_next_contai
 }
 
 #[tokio::test]
+async fn a_directory_that_replaces_a_mounted_file_gets_what_was_written() {
+    let node = Node::start().await;
+    let file =
+        "resources: [{group: shop, name: pages, key: a, mountPoint: /site/a, keepChanges: true}]";
+    node.apply(&pages("a: one")).await;
+    node.apply(&containers("web", "1", 1, file)).await;
+    until_conflicts(&node, 0).await;
+    node.engine.write_to_container(&node.id("shop-web-1"), "/site/a", "mine");
+
+    let volume =
+        "volumes: [{type: volume, name: site, mountPoint: /site, seed: pages, syncSeed: true}]";
+    node.apply(&containers("web", "1", 1, volume)).await;
+    until(&node, "a", Some("mine")).await;
+}
+
+#[tokio::test]
 async fn a_seed_that_changes_before_the_first_successful_start_reaches_the_volume() {
     let dir = tempfile::TempDir::new().unwrap();
     let mut node = Node::without_agent().await;

@@ -14,7 +14,8 @@ use crate::{
     set::Extras,
 };
 
-const OUTGROWN_HINT: &str = "mount the directory of that file, which `smrctl status` names";
+const OUTGROWN_HINT: &str =
+    "mount the directory of that file instead; its volume then gets the file";
 
 /// A move that may start.
 #[derive(Debug)]

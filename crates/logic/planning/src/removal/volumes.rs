@@ -44,10 +44,44 @@ impl Planner<'_> {
             return Ok(());
         }
 
+        let part = self.plan_removal_rows(&names, &objects)?;
+        let mut whole = TxnPart { compares: part.compares, ..TxnPart::default() };
+        whole.compares.extend(last.compares.iter().cloned());
+        whole.add(last.ops.iter().cloned().chain(part.ops));
+        if whole.fits() {
+            (last.compares, last.ops, last.bytes) = (whole.compares, whole.ops, whole.bytes);
+        }
+        Ok(())
+    }
+
+    /// Plans the removal of volumes that only the image of a deleted service declares. Returns `None`
+    /// if a member would ignore the rows, or if they exceed one transaction.
+    pub fn plan_image_volume_removal(
+        &self,
+        service: &ObjectKey,
+        names: &BTreeSet<String>,
+    ) -> Result<Option<TxnPart>, Error> {
+        let names = self.without_mounted(names.clone(), std::slice::from_ref(service))?;
+        if self.older_node(Feature::SafeDefaults)?.is_some() {
+            return Ok(None);
+        }
+
+        let objects = names.iter().map(|name| (name.clone(), service.clone())).collect();
+        let mut part = self.plan_removal_rows(&names, &objects)?;
+        part.compares.push(OBJECTS.key(service).absent());
+        Ok(part.fits().then_some(part))
+    }
+
+    /// Ends the records of these volumes, and gives each node that has one a row in their place.
+    fn plan_removal_rows(
+        &self,
+        names: &BTreeSet<String>,
+        objects: &BTreeMap<String, ObjectKey>,
+    ) -> Result<TxnPart, Error> {
         let (mut part, mut places) = (TxnPart::default(), Places::new());
-        self.release_data(&names, &mut places, &mut part)?;
-        let mut copies = self.release_copies(&names, &mut places, &mut part)?;
-        self.hide_from_searches(&names, &mut places, &mut part)?;
+        self.release_data(names, &mut places, &mut part)?;
+        let mut copies = self.release_copies(names, &mut places, &mut part)?;
+        self.hide_from_searches(names, &mut places, &mut part)?;
 
         let recovery = self.raw_row(&CLUSTER_RECOVERED)?.map(|kv| kv.value).unwrap_or_default();
         let recovery = String::from_utf8_lossy(&recovery).into_owned();
@@ -62,14 +96,7 @@ impl Planner<'_> {
             let removal = VolumeRemoval { object, recovery: recovery.clone(), is_outdated, copy };
             part.add([row.put(&removal)]);
         }
-
-        let mut whole = TxnPart { compares: part.compares, ..TxnPart::default() };
-        whole.compares.extend(last.compares.iter().cloned());
-        whole.add(last.ops.iter().cloned().chain(part.ops));
-        if whole.fits() {
-            (last.compares, last.ops, last.bytes) = (whole.compares, whole.ops, whole.bytes);
-        }
-        Ok(())
+        Ok(part)
     }
 
     /// Plans the end of all records of a volume that its nodes have already deleted. They release it too,

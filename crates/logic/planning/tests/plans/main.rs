@@ -239,6 +239,20 @@ fn removing_a_volume_ends_its_records_and_leaves_a_row_for_each_member_that_has_
 }
 
 #[test]
+fn the_volume_of_a_deleted_service_can_be_removed_without_an_object_of_its_own() {
+    let mut map = with_left_data();
+    let service = ObjectKey::new(Kind::Containers, "shop", "gone");
+
+    let part = map.planner().plan_image_volume_removal(&service, &["shop-data".to_owned()].into());
+    assert!(map.commit(vec![part.unwrap().unwrap()]));
+
+    let planner = map.planner();
+    assert!(planner.table(&LOCATIONS).unwrap().is_empty());
+    let removals = planner.table(&VOLUME_REMOVALS).unwrap();
+    assert_eq!(removals.values().map(|it| &it.object).collect::<Vec<_>>(), [&service, &service]);
+}
+
+#[test]
 fn a_volume_that_another_object_names_is_not_removed() {
     let mut map = with_left_data();
     // An apply refuses a second object for one volume, but earlier releases have stored such.

@@ -2,12 +2,14 @@
 //! of kept files. The next container there gets it. One on another node cannot, so only a failover takes
 //! the replica away, and that is a conflict.
 
+use std::path::Path;
+
 use serde::{Deserialize, Serialize};
 use smr_engine::{Container, FileTransfer, Role};
 use smr_keyspace::{ASSIGNMENTS, MEMBERS, REPLICA_FILES};
-use smr_model::{ContainerFile, EngineSpec, KEPT_SUFFIX};
+use smr_model::{ContainerFile, EngineSpec, KEPT_SUFFIX, MountKind};
 
-use super::{Copies, Error, Replica, VolumeSeeds, lasting_files, read, relative};
+use super::{Copies, Error, FileCopy, Replica, VolumeSeeds, lasting_files, read, relative};
 use crate::volume_seeds::kept_directory;
 
 /// Where the last content of a copy is.
@@ -63,14 +65,66 @@ impl Replica<'_> {
         }
     }
 
-    /// Lets the replica leave its node once its new container has no outgrown copy.
-    async fn note_unmounted(&self, spec: &EngineSpec) -> Result<(), Error> {
+    /// Notes which copies the new container `id` no longer mounts, so that the replica may leave its
+    /// node. A volume that takes the place of one gets its content.
+    async fn note_unmounted(&self, spec: &EngineSpec, id: &str) -> Result<(), Error> {
         let mut record = read(self.control, self.key)?;
+        let is_leaving = |(path, copy): (&String, &FileCopy)| {
+            !copy.is_unmounted && !spec.lasting_paths.contains(path)
+        };
+        let previous = format!("{}{}", spec.name, smr_reconcile::PREVIOUS_SUFFIX);
+        if record.content.iter().flatten().any(is_leaving)
+            && let Some(container) = self.engine.inspect(&previous).await?
+            && let Some(saved) = self.save_copies(&container.id).await?
+        {
+            record = saved;
+        }
+
         let Some(mut copies) = record.content.clone() else { return Ok(()) };
         for (path, copy) in &mut copies {
+            if is_leaving((path, copy)) {
+                self.move_into_volume(spec, id, path, copy).await?;
+            }
             copy.is_unmounted = !spec.lasting_paths.contains(path);
         }
-        self.store(&mut record, &copies, None).await
+        if let Err(error) = self.store(&mut record, &copies, None).await {
+            self.log(&*error);
+        }
+        Ok(())
+    }
+
+    async fn move_into_volume(
+        &self,
+        spec: &EngineSpec,
+        id: &str,
+        path: &str,
+        copy: &FileCopy,
+    ) -> Result<(), Error> {
+        let around = spec
+            .mounts
+            .iter()
+            .filter_map(|mount| Some((mount, Path::new(path).strip_prefix(&mount.target).ok()?)));
+        let Some((mount, inside)) = around.max_by_key(|(mount, _)| mount.target.len()) else {
+            return Ok(());
+        };
+        // Only a directory of the project has the same file. Another may have other data at that path.
+        let is_seeded = spec.seeds.iter().any(|seed| seed.target == mount.target);
+        if mount.kind != MountKind::Volume || mount.read_only || !is_seeded {
+            return Ok(());
+        }
+
+        if !self.load(spec, id, path, copy).await?
+            && let Some(written) = &copy.written
+        {
+            let path = Path::new(&mount.subdirectory).join(inside).display().to_string();
+            let shipped = spec.seeds.iter().filter(|seed| seed.target == mount.target);
+            let shipped =
+                shipped.flat_map(|seed| &seed.files).find(|it| Path::new(&it.path) == inside);
+            let mode = shipped.map_or(0o600, |it| it.mode);
+            let file = ContainerFile { path, mode, ..written.clone() };
+            self.engine.put_volume_files(&mount.source, &spec.image, &[file]).await?;
+        }
+        Ok(())
     }
 
     /// Gives a new container the copies that are in the volume.
@@ -79,28 +133,38 @@ impl Replica<'_> {
             return Ok(());
         }
         let copies = read(self.control, self.key)?.content.unwrap_or_default();
-        let volume = self.kept_volume();
 
         for ContainerFile { path, .. } in lasting_files(spec) {
-            let outgrown = copies.get(path).and_then(|copy| copy.outgrown.as_ref());
-            let is_here = |it: &&Outgrown| it.node == self.control.node_id() && !it.is_left_behind;
-            let Some(Outgrown { directory, .. }) = outgrown.filter(is_here) else { continue };
-
-            let transfer = FileTransfer {
-                container: id,
-                root: "",
-                path,
-                volume: &volume,
-                directory,
-                image: &spec.image,
-            };
-            match self.engine.load_file(&transfer).await {
-                // Only a user deletes it, and the replica could never start again.
-                Err(error @ smr_engine::Error::NotFound { .. }) => self.log(&error),
-                loaded => loaded?,
+            if let Some(copy) = copies.get(path) {
+                self.load(spec, id, path, copy).await?;
             }
         }
         Ok(())
+    }
+
+    /// Gives a container a copy from the volume. Returns whether it was there.
+    async fn load(
+        &self,
+        spec: &EngineSpec,
+        id: &str,
+        path: &str,
+        copy: &FileCopy,
+    ) -> Result<bool, Error> {
+        let is_here = |it: &&Outgrown| it.node == self.control.node_id() && !it.is_left_behind;
+        let Some(Outgrown { directory, .. }) = copy.outgrown.as_ref().filter(is_here) else {
+            return Ok(false);
+        };
+
+        let (volume, image) = (&self.kept_volume(), &spec.image);
+        let transfer = FileTransfer { container: id, root: "", path, volume, directory, image };
+        match self.engine.load_file(&transfer).await {
+            // Only a user deletes it, and the replica could never start again.
+            Err(error @ smr_engine::Error::NotFound { .. }) => {
+                self.log(&error);
+                Ok(false)
+            }
+            loaded => Ok(loaded.map(|()| true)?),
+        }
     }
 
     /// Describes a copy that was left behind, until a user has accepted that.
@@ -133,9 +197,7 @@ impl VolumeSeeds {
         }
         if role == Role::Main {
             let _turn = self.sync_lock.lock().await;
-            if let Err(error) = replica.note_unmounted(spec).await {
-                replica.log(&*error);
-            }
+            replica.note_unmounted(spec, id).await?;
         }
         replica.load_outgrown(spec, id).await
     }
