@@ -121,7 +121,7 @@ impl Worker<'_> {
             return data::admit_files(&SEEDED_FILES.key((self.id, source)), value, txn);
         }
         if let Some(replica) = REPLICA_FILES.parse(key)
-            && self.has(&replica)?
+            && (self.has(&replica)? || self.receives(&replica)?)
         {
             return data::admit_files(&REPLICA_FILES.key(&replica), value, txn);
         }

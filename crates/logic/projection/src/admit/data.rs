@@ -24,6 +24,13 @@ pub(super) fn admit_files(
 }
 
 impl Worker<'_> {
+    /// Returns whether a restore or a move is bringing the replica to this worker.
+    pub(super) fn receives(self, replica: &smr_model::ReplicaKey) -> Result<bool, Error> {
+        let copy = self.raw(&COPIES.key((replica, self.id)))?;
+        let copy = copy.and_then(|kv| COPIES.decode(&kv).ok());
+        Ok(copy.is_some_and(|it| it.state == CopyState::Incoming))
+    }
+
     /// A worker may finish with a copy, answer a check, and report deleted volumes or an update that it
     /// cannot apply. It must not start a failover, which would bring it the replica.
     pub(super) fn admit_copy(

@@ -173,16 +173,7 @@ impl<'a> Execution<'a> {
             RestoreCommand::CopyBack => {
                 let files = self.staged.get_or_init(|| snapshot.saved_files());
                 backups.replace_files(files, coverage).await.map_err(with_way_back)?;
-                let written = backups.restore_written_files(&snapshot.written, files).await;
-                // A restricted worker may store those only once it has the replica.
-                if written.is_err()
-                    && self.replica.is_none()
-                    && work.jobs.control.is_restricted_worker()
-                {
-                    work.note("single mounted files keep their last versions; repeat the restore to replace them");
-                    return Ok(());
-                }
-                written.map_err(with_way_back)
+                backups.restore_written_files(&snapshot.written, files).await.map_err(with_way_back)
             }
             RestoreCommand::LoadInPlace => {
                 self.dump_load()?.load_in_place().await.map(note_effect).map_err(with_way_back)
