@@ -60,6 +60,7 @@ impl Election {
         let mut leading: Option<LeaderTerm> = None;
         let mut wait = self.random_wait(self.cluster.election_timeout);
         let mut timer_start = Instant::now();
+        let mut vote = server.borrow().vote;
         loop {
             // A sole voter sleeps long, so a change that is marked as seen must be published. Read
             // each channel once, and no other: openraft updates `metrics()` only after this one.
@@ -76,6 +77,12 @@ impl Election {
                 let can_write = self.cluster.disk_stalled(&self.wal).is_none();
                 (voter && can_write && metrics.state != ServerState::Leader, sole_voter)
             };
+            // Another node is being elected. A campaign now would unseat a distant one that has won.
+            if std::mem::replace(&mut vote, metrics.vote) != vote
+                && vote.leader_id().voted_for() != Some(self.cluster.node_id)
+            {
+                timer_start = Instant::now();
+            }
             if !electable {
                 // A leader receives no heartbeats. Reset the timer, so that it waits a full timeout
                 // after stepping down.
