@@ -125,9 +125,14 @@ fn every_listed_image_loads_after_the_loss_of_a_node_and_in_a_new_cluster() -> R
     for host in rig.hosts() {
         BackupServer::install_restic(host)?;
     }
-    for (image, hosts) in [("mariadb", &[1, 2, 4][..]), ("wordpress", &[3, 4][..])] {
+    for (image, hosts) in [("mariadb", [2, 4]), ("wordpress", [3, 4])] {
         hosts.iter().try_for_each(|host| rig[*host].image(image))?;
     }
+    // Each import has another digest, and the release runs only the one that it has recorded.
+    let archive = rig.dir().join("mariadb.tar");
+    let mut save = rig[2].docker_cli();
+    assert!(save.args(["save", "smr-examples/mariadb:1", "-o"]).arg(&archive).status()?.success());
+    assert!(rig[1].docker_cli().args(["load", "-i"]).arg(&archive).status()?.success());
 
     let mut cluster = Cluster::prepare(&rig, "")?.without_last().start()?;
     cluster.wait_voters(3)?;
