@@ -339,6 +339,8 @@ pub(crate) fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSetti
     }
     new.moves_volumes = is_drained && (patch.move_volumes || old.moves_volumes);
     new.drained_itself &= patch.availability.is_none();
+    // The availability is now the user's choice, which the next start of the node must not undo.
+    new.shutdown = old.shutdown.filter(|_| patch.availability.is_none());
     new.stops_all = is_drained && (patch.stop || old.stops_all);
     for label in &patch.remove_labels {
         new.labels.remove(label);

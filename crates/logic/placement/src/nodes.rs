@@ -129,6 +129,11 @@ impl Nodes {
         self.settings.get(&id).is_some_and(|it| it.availability == Availability::Drain)
     }
 
+    /// Returns whether a node is drained because its machine shuts down, which cannot be refused.
+    pub fn is_shutting_down(&self, id: u64) -> bool {
+        self.settings.get(&id).is_some_and(|it| it.shutdown.is_some())
+    }
+
     /// Returns the drained members with their names.
     pub fn drained(&self) -> BTreeMap<u64, String> {
         let members = self

@@ -217,6 +217,9 @@ pub struct NodeSettings {
     /// Whether a restricted worker has drained itself. It may undo only such a drain.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drained_itself: bool,
+    /// Set while the node is drained because its machine shuts down. Its next start ends that drain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shutdown: Option<BeforeShutdown>,
     /// Labels that extend or override those in the node's configuration.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
@@ -226,6 +229,16 @@ pub struct NodeSettings {
     /// Set while a node with the role `worker` need not be restricted at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trusted_for: Option<TrustedFor>,
+}
+
+/// The settings that a shutdown's drain has replaced, and to which the node returns.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct BeforeShutdown {
+    /// Scheduling availability.
+    pub availability: Availability,
+    /// Whether a drain stopped the replicas that cannot move.
+    pub stops_all: bool,
 }
 
 /// Why a node with the role `worker` may still have a manager's state.

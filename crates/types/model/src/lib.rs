@@ -74,8 +74,8 @@ mod volume_data;
 mod yaml;
 
 pub use cluster::{
-    Assignment, Availability, DownCause, Health, MachineAccess, Member, NodeHealth, NodeRole,
-    NodeSettings, Rollout, RolloutState, TrustedFor,
+    Assignment, Availability, BeforeShutdown, DownCause, Health, MachineAccess, Member, NodeHealth,
+    NodeRole, NodeSettings, Rollout, RolloutState, TrustedFor,
 };
 pub use container_facts::{ContainerFacts, MountedPath, PublishedPort};
 pub use definition::{Definition, InitContainer, Meta, Owner, Spec};
