@@ -12,5 +12,6 @@ mod vm_ci;
 mod vm_cluster;
 mod vm_install;
 mod vm_package;
+mod vm_shutdown;
 mod vm_support;
 mod vm_unit;

@@ -91,6 +91,18 @@ impl SystemContainer {
         self.init
     }
 
+    /// Waits for the end of a shutdown or a reboot. It stays off until [`power_cycle`](Self::power_cycle).
+    pub fn wait_until_off(&mut self, limit: Duration) -> Result<()> {
+        let init = self.init;
+        wait("the machine to shut down", limit, || {
+            if process::alive(init) { Err(String::new()) } else { Ok(()) }
+        })
+        .with_context(|| self.console())?;
+        self.init = 0;
+        self.end();
+        Ok(())
+    }
+
     /// Kills all its processes and boots it again with the same files.
     pub fn power_cycle(&mut self, rig: &Rig) -> Result<()> {
         self.end();

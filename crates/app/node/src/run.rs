@@ -5,6 +5,7 @@ mod container_sockets;
 mod controllers;
 mod docker;
 mod runtime;
+mod shutdown;
 mod troubles;
 mod workloads;
 
@@ -172,9 +173,11 @@ async fn node(
     let role = (worker, &restarts);
     let starting =
         serve(&config, (record, role), &store, &transport, &fatal, program, certificate, socket);
+    let mut is_powering_off = false;
     let result = tokio::select! {
         started = with_extended_start_timeout(starting) => match started {
             Ok(mut parts) => {
+                let ending = AbortOnDropHandle::new(tokio::spawn(shutdown::end_drain(parts.control.clone())));
                 let requests = &mut parts.apis.membership_requests;
                 let engine_socket = Path::new(config.docker.host.trim_start_matches("unix://"));
                 let outcome = tokio::select! {
@@ -195,6 +198,12 @@ async fn node(
                         Err(anyhow::anyhow!("the store stopped: {fault}"))
                     }
                 };
+
+                drop(ending);
+                is_powering_off = signals.2 && shutdown::drain_if_shutting_down(&parts.control).await;
+                if is_powering_off {
+                    parts.workloads.agent.expect_power_off();
+                }
 
                 if restarts.borrow().is_some() && outcome.is_ok() && !signals.2 {
                     transitions.restart();
@@ -235,6 +244,8 @@ async fn node(
                 "failed to remove the overlay network from this machine"
             );
         }
+    } else if is_powering_off {
+        tracing::info!("stopped for the shutdown");
     } else {
         tracing::info!("stopped; containers keep running");
     }

@@ -25,6 +25,7 @@ mod machine_access;
 mod nodes;
 mod registration;
 mod settings;
+mod shutdown;
 mod swarm;
 mod tokens;
 mod workers;

@@ -8,7 +8,9 @@ use smr_keyspace::{
     AUTHORITIES, CERTIFICATES, DATA_KEY_REPORTS, HEALTH, HOST_RESERVATIONS, INSTANCES, INVENTORIES,
     MEMBERS, NODE_SETTINGS, NODES, RemovedMember, TRUST, VOLUMES,
 };
-use smr_model::{Availability, Health, Member, NodeHealth, NodeRole, NodeSettings, TrustedFor};
+use smr_model::{
+    Availability, Health, Member, NodeHealth, NodeRole, NodeSettings, ShutdownStep, TrustedFor,
+};
 use smr_pki::Identity;
 use smr_state::{Op, Revision};
 use smr_wire::{CertificateInfo, NodePatch, NodeView};
@@ -329,6 +331,9 @@ impl ClusterAdmin<'_> {
 }
 
 pub(crate) fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSettings, Error> {
+    // A user's availability replaces that of a shutdown, so the next start of the node does not undo it.
+    let old =
+        &if patch.availability.is_some() { old.after(ShutdownStep::End) } else { old.clone() };
     let mut new = old.clone();
     new.availability = patch.availability.unwrap_or(old.availability);
     let is_drained = new.availability == Availability::Drain;
@@ -339,9 +344,7 @@ pub(crate) fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSetti
     }
     new.moves_volumes = is_drained && (patch.move_volumes || old.moves_volumes);
     new.drained_itself &= patch.availability.is_none();
-    // The availability is now the user's choice, which the next start of the node must not undo.
-    new.shutdown = old.shutdown.filter(|_| patch.availability.is_none());
-    new.stops_all = is_drained && (patch.stop || old.stops_all);
+    new.set_stops_all(is_drained && (patch.stop || old.stops_all));
     for label in &patch.remove_labels {
         new.labels.remove(label);
     }

@@ -65,6 +65,7 @@ pub struct Options {
 /// A running agent.
 pub struct Agent {
     stop: CancellationToken,
+    power_off: CancellationToken,
     tasks: Vec<JoinHandle<()>>,
     reporter: JoinHandle<()>,
     debug: DebugLog,
@@ -105,6 +106,7 @@ impl Agent {
         } = options;
 
         let stop = CancellationToken::new();
+        let power_off = CancellationToken::new();
         let debug = DebugLog::default();
         let (messages, inbox) = mpsc::unbounded_channel();
         let (status, engine_status) = watch::channel(EngineStatus::Unknown);
@@ -171,6 +173,7 @@ impl Agent {
             published_ports,
             past_logs,
             volume_seeds,
+            power_off: power_off.clone(),
         };
         let control_loop = ControlLoop::new(controller, deps);
 
@@ -213,6 +216,7 @@ impl Agent {
 
         Ok(Self {
             stop,
+            power_off,
             tasks,
             reporter,
             debug,
@@ -301,6 +305,11 @@ impl Agent {
         if let Err(error) = result {
             tracing::error!(%error, "an agent task panicked");
         }
+    }
+
+    /// Makes [`shutdown`](Self::shutdown) stop the containers too, because the machine shuts down.
+    pub fn expect_power_off(&self) {
+        self.power_off.cancel();
     }
 
     /// Stops planning, waits for non-cancellable actions and stores the final statuses. Containers

@@ -3,6 +3,7 @@
 mod catch_up;
 mod commands;
 mod engine_events;
+mod power_off;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -76,6 +77,8 @@ pub(crate) struct LoopDependencies {
     pub(crate) published_ports: PublishedPorts,
     pub(crate) past_logs: PastLogs,
     pub(crate) volume_seeds: VolumeSeeds,
+    /// Cancelled before the loop is stopped, if the machine shuts down.
+    pub(crate) power_off: CancellationToken,
 }
 
 /// The sole owner of the [`Controller`].
@@ -244,6 +247,9 @@ impl ControlLoop {
             if let Message::ActionFinished { key, kind, outcome } = message {
                 self.controller.action_finished(Timestamp::now(), &key, kind, outcome);
             }
+        }
+        if self.deps.power_off.is_cancelled() {
+            return self.stop_remaining().await;
         }
         let writers = self.controller.running_sole_writers();
         shared_storage::hold(&self.deps.control, self.deps.engine.as_ref(), writers).await;

@@ -4,7 +4,7 @@
 //! still pointed to it. So its addresses are withdrawn first, and the stop waits, with a timeout,
 //! until the withdrawal has propagated.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use smr_endpoints::{Condition, ExposedPorts, LocalEndpoints};
 use smr_model::{ReplicaKey, ReplicaStatus};
@@ -150,13 +150,22 @@ impl EndpointPublisher {
         else {
             return None;
         };
+        self.drain_before_stop(key, *timeout)
+    }
+
+    /// Returns the drain that must finish before a container with this grace period stops.
+    pub(crate) fn drain_before_stop(
+        &mut self,
+        key: &ReplicaKey,
+        stop_timeout: Duration,
+    ) -> Option<Drain> {
         let withdrawal = self.withdrawn.get_mut(key)?;
         withdrawal.is_draining = true;
         let withdrawn = Withdrawn {
             replica: key.clone(),
             addresses: withdrawal.addresses.clone(),
             sequence: withdrawal.sequence,
-            stop_timeout: *timeout,
+            stop_timeout,
             stored: self.stored.subscribe(),
         };
         Some(Drain { barrier: self.drain_barrier.clone()?, withdrawn })

@@ -27,7 +27,8 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         let drained = known.drained();
         recorded.retain(|id| drained.contains_key(id));
         for (id, name) in &drained {
-            if known.settings(*id).moves_volumes {
+            let settings = known.settings(*id);
+            if settings.moves_volumes || settings.moves_to_standbys {
                 recorded.remove(id);
                 let step = async {
                     let duties = term.control().data().data_plan().duties_of_drain(*id)?;
@@ -39,7 +40,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
                 continue;
             }
             if !recorded.contains(id)
-                && let Some(remaining) = remaining_if_drained(&term, *id, &known.settings(*id))?
+                && let Some(remaining) = remaining_if_drained(&term, *id, &settings)?
             {
                 if !was_recorded(&term, *id, name).await? {
                     term.record_event(DRAINED_EVENT, name, message(&remaining)).await;

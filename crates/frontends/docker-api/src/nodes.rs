@@ -93,10 +93,13 @@ async fn update(call: Call, body: RelayBody) -> Reply {
     if version != node.version {
         return Err(Failure::out_of_sequence());
     }
+    // Clients send the present availability with every change, which must not make a shutdown's drain last.
+    let is_of_shutdown =
+        node.settings.shutdown.is_some() && availability == node.settings.availability;
     let patch = NodePatch {
         remove_labels: node.settings.labels.into_keys().collect(),
         labels,
-        availability: Some(availability),
+        availability: (!is_of_shutdown).then_some(availability),
         role: Some(role),
         ..NodePatch::default()
     };

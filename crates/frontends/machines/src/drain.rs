@@ -33,7 +33,7 @@ pub(crate) fn drain(
         return Ok(false);
     }
     // Mark all nodes first, so that no replica moves to a node that is about to be drained.
-    mark_drained(api, ids, timeout)?;
+    mark_drained(api, ids, true, timeout)?;
     leaving.retain(|node| survey.up.contains(&node.status.id));
     for node in leaving {
         let (id, name) = (node.status.id.to_string(), printable(&node.status.name));
@@ -45,10 +45,15 @@ pub(crate) fn drain(
     Ok(true)
 }
 
-/// Drains nodes without waiting, in a way that [`resume`] undoes.
-pub(crate) fn mark_drained(api: &Api, ids: &[u64], timeout: Duration) -> Result<(), Error> {
+/// Drains nodes without waiting, in a way that [`resume`] undoes. `stop` is as in [`NodePatch`].
+pub(crate) fn mark_drained(
+    api: &Api,
+    ids: &[u64],
+    stop: bool,
+    timeout: Duration,
+) -> Result<(), Error> {
     for node in api.nodes()?.iter().filter(|node| ids.contains(&node.status.id)) {
-        patch(api, node.status.id, &drain_patch(node), timeout)?;
+        patch(api, node.status.id, &NodePatch { stop, ..drain_patch(node) }, timeout)?;
     }
     Ok(())
 }

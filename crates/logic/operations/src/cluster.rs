@@ -48,7 +48,7 @@ pub enum Duty {
     Schedule(JobKey),
     /// Lets the parts of a backup or a restore of the project with this group pass each stage together.
     Coordinate(String),
-    /// Starts the next move from a node that is drained with `--move-volumes`.
+    /// Starts the next move from a node that is drained with `--move-volumes`, or for a power-off.
     EmptyNode(u64),
 }
 
@@ -102,7 +102,7 @@ impl Plan<'_> {
         Ok(duties.chain(jobs.into_iter().map(schedule)).collect())
     }
 
-    /// Lists the duties for a node that is drained with `--move-volumes`, in their order.
+    /// Lists the duties for a drained node whose data moves, in their order.
     pub fn duties_of_drain(&self, node: u64) -> Result<Vec<Duty>> {
         let mut standbys = self.copies()?;
         standbys.retain(|stored| stored.node == node && stored.copy.state.is_updated());

@@ -1,6 +1,7 @@
 //! Single decisions on a small keyspace. `smr-sim` runs them together, with faults.
 
 mod identity;
+mod power_off;
 mod project_standbys;
 mod projects;
 mod recovery;

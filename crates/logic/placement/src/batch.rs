@@ -74,6 +74,11 @@ impl AssignmentBatch {
         self.objects.values().all(|object| object.writes.is_empty() && object.events.is_empty())
     }
 
+    /// Returns whether anything is to be written for an object.
+    pub(crate) fn has_writes_for(&self, name: &ServiceKey) -> bool {
+        self.objects.get(name).is_some_and(|object| !object.writes.is_empty())
+    }
+
     /// Returns the number of writes.
     pub fn len(&self) -> usize {
         self.objects.values().map(|object| object.writes.len()).sum()

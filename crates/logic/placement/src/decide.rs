@@ -14,12 +14,13 @@ use crate::{
     AssignmentBatch, Controller, Nodes, UnlocatedReplica, VolumePlacement,
     controller::Scope,
     object::{DesiredState, PreviousGeneration},
+    returns::displaced_from,
     rollout::{AwaitedJobs, RolloutInput, RolloutReplica, RolloutStep, rollout},
 };
 
 /// The generations to assign to an object's replicas, and the default for new replicas.
 #[derive(Debug, Default)]
-struct Generations {
+pub(crate) struct Generations {
     assign: BTreeMap<u32, u64>,
     new: u64,
 }
@@ -70,7 +71,7 @@ impl Controller {
         {
             self.dirty.insert(object, Scope::Placement);
         }
-        self.nodes_changed = false;
+        let nodes_changed = std::mem::take(&mut self.nodes_changed);
 
         // Gates depend on verdicts, and rollouts on gates.
         let mut unjudged = std::mem::take(&mut self.unjudged);
@@ -84,6 +85,7 @@ impl Controller {
         self.judge_services(&stepped, now);
 
         unjudged.extend(stepped);
+        self.return_replicas((!nodes_changed).then_some(&unjudged), now, &mut batch);
         self.store_verdicts(&unjudged, &mut batch);
         self.advance_releases(&mut batch);
         batch
@@ -478,7 +480,7 @@ impl Controller {
     }
 
     /// Returns the generations for an object that was changed only by the scheduler.
-    fn generations(&self, name: &ServiceKey) -> Generations {
+    pub(crate) fn generations(&self, name: &ServiceKey) -> Generations {
         let Some(object) = self.objects.get(name) else { return Generations::default() };
         Generations { assign: BTreeMap::new(), new: object.generation_of_new(None) }
     }
@@ -539,7 +541,7 @@ impl Controller {
     }
 
     /// Writes the object's assignments that differ from the stored ones.
-    fn assign(
+    pub(crate) fn assign(
         &mut self,
         name: &ServiceKey,
         generations: &Generations,
@@ -592,6 +594,8 @@ impl Controller {
                 search: object.searches.get(&index).cloned(),
                 unused_volumes: object.unused_volumes.get(&index).cloned().unwrap_or_default(),
                 has_started: started.contains(&generation),
+                displaced_from: previous
+                    .and_then(|it| displaced_from(&self.nodes, it, decision.node())),
                 since: previous.map_or(now, |it| it.since),
             };
             if previous == Some(&after) {

@@ -33,6 +33,7 @@ mod outgrown_files;
 mod port_conflicts;
 pub mod project;
 pub mod release;
+mod returns;
 mod rollout;
 mod start_failures;
 mod verdict;

@@ -15,7 +15,7 @@ use smr_keyspace::{
 use smr_mesh::{LinkReport, Pools};
 use smr_model::{
     Availability, Inventory, LocatedVolume, NodeSettings, NodeStatus, NodeTroubles, NodeVolumes,
-    ReplicaKey, ReplicaVolumes,
+    ReplicaKey, ReplicaVolumes, ShutdownStep,
 };
 use smr_state::{Compare, KeyRange, KeyValue, Op, Target, Txn};
 
@@ -175,10 +175,15 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// A worker may drain itself and undo that. Everything else would attract replicas.
+    /// A worker may drain itself and undo that, also for a shutdown. Everything else would attract replicas.
     fn admit_drain(self, wanted: NodeSettings, txn: &mut Txn) -> Result<Op, Error> {
         let key = NODE_SETTINGS.key(self.id);
         let stored = self.guarded(&key, txn)?.unwrap_or_default();
+        if ShutdownStep::ALL.into_iter().any(|step| stored.after(step) == wanted) {
+            return Ok(key.put(&wanted));
+        }
+
+        let stored = stored.after(ShutdownStep::End);
         let (availability, stops_all) = (wanted.availability, wanted.stops_all);
         let is_its_choice = stored.availability == Availability::Active || stored.drained_itself;
         let is_allowed = match availability {
@@ -192,13 +197,9 @@ impl Worker<'_> {
         }
         let drained_itself = is_its_choice && availability == Availability::Drain;
         let moves_volumes = stored.moves_volumes && availability == Availability::Drain;
-        Ok(key.put(&NodeSettings {
-            availability,
-            stops_all,
-            moves_volumes,
-            drained_itself,
-            ..stored
-        }))
+        let mut new = NodeSettings { availability, moves_volumes, drained_itself, ..stored };
+        new.set_stops_all(stops_all && availability == Availability::Drain);
+        Ok(key.put(&new))
     }
 
     /// A worker may release its own volumes and complete their facts. Only its manager adds one.

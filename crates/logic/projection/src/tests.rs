@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use smr_keyspace::{COPIES, LINK_REPORTS, MEMBERS, NODES, VARIABLES};
-use smr_model::ReplicaKey;
+use smr_keyspace::{COPIES, LINK_REPORTS, MEMBERS, NODE_SETTINGS, NODES, VARIABLES};
+use smr_model::{Availability, BeforeShutdown, NodeSettings, ReplicaKey, ShutdownStep};
 use smr_state::{CmpOp, Compare, KeyRange, KeyValue, Op, Txn};
 
 use crate::{Catalog, Digests, Error, Frame, Row, Source, View, Worker, Write, admit, row::bucket};
@@ -117,4 +117,27 @@ fn a_resumed_mirror_gets_only_the_buckets_that_differ_and_drops_deleted_rows() {
     let mut frame = Frame { buckets, puts: view, ..Frame::default() };
     frame.complete(|| mirror);
     assert_eq!(frame.deletes, ["/0"]);
+}
+
+#[test]
+fn a_worker_drains_itself_for_a_shutdown_but_cannot_end_an_administrators_drain_that_way() {
+    let key = NODE_SETTINGS.key(WORKER);
+    let write = |stored: &NodeSettings, wanted: &NodeSettings| {
+        let value = serde_json::to_vec(stored).unwrap();
+        let row = KeyValue { key: key.as_str().to_owned(), value, ..KeyValue::default() };
+        admitted_on(&Rows(vec![row]), Txn::new().then(key.put(wanted))).map(|txn| txn.then)
+    };
+    let drained = NodeSettings { availability: Availability::Drain, ..NodeSettings::default() };
+    for mut stored in [NodeSettings::default(), drained.clone()] {
+        for step in ShutdownStep::ALL {
+            let wanted = stored.after(step);
+            assert_eq!(write(&stored, &wanted), Ok(vec![key.put(&wanted)]), "{step:?}");
+            stored = wanted;
+        }
+    }
+
+    let off = drained.after(ShutdownStep::Announce);
+    assert!(write(&off, &NodeSettings::default()).is_err());
+    let forged = NodeSettings { shutdown: Some(BeforeShutdown::default()), ..drained.clone() };
+    assert_eq!(write(&drained, &forged), Ok(vec![key.put(&drained)]));
 }

@@ -169,6 +169,7 @@ mod tests {
             search: None,
             unused_volumes: Vec::new(),
             has_started: false,
+            displaced_from: None,
             since,
         }
     }

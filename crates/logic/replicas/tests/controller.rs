@@ -91,6 +91,7 @@ fn stored(text: &str, generation: u64) -> Vec<KeyValue> {
         search: None,
         unused_volumes: Vec::new(),
         has_started: false,
+        displaced_from: None,
         since: Timestamp::UNIX_EPOCH,
     };
     kvs.push(kv(ASSIGNMENTS.path(web()), &assignment));

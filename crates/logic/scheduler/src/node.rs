@@ -46,6 +46,8 @@ pub struct Node {
     pub availability: Availability,
     /// Whether it is drained for a power-off, which also stops replicas that no other node can run.
     pub stops_all: bool,
+    /// Whether its machine shuts down. Replicas that cannot leave then stay assigned, and it stops them.
+    pub stops_itself: bool,
     /// Whether it is up or down.
     pub health: Health,
     /// When it went down.
@@ -82,7 +84,8 @@ impl Node {
             labels,
             addresses: vec![member.peer.clone(), member.api.clone()],
             availability: settings.map(|it| it.availability).unwrap_or_default(),
-            stops_all: settings.is_some_and(|it| it.stops_all),
+            stops_all: settings.is_some_and(|it| it.stops_all && !it.moves_to_standbys),
+            stops_itself: settings.is_some_and(NodeSettings::stops_itself),
             health: health.map(|it| it.state).unwrap_or_default(),
             down_since: down.map(|it| it.since),
             role: member.role,

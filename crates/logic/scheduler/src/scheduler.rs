@@ -10,6 +10,7 @@ mod next_command;
 mod nodes;
 mod rebalance;
 mod replaced;
+mod returning;
 mod settle;
 mod verdict;
 mod workloads;
@@ -94,6 +95,7 @@ impl Scheduler {
             health: Health::default(),
             availability: Availability::default(),
             stops_all: false,
+            stops_itself: false,
             down_since: None,
             engine_ready: false,
             ..node.clone()

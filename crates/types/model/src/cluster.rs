@@ -33,6 +33,9 @@ pub struct Assignment {
     /// start. Set only for objects that have dependencies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_started: bool,
+    /// The node that the replica left in a failover or before a power-off, and to which it may return.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub displaced_from: Option<u64>,
     /// Time of the decision.
     #[schemars(with = "String")]
     pub since: Timestamp,
@@ -214,6 +217,10 @@ pub struct NodeSettings {
     /// With `drain`: the leader has yet to move the node's volumes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub moves_volumes: bool,
+    /// With `stopsAll`: the leader has yet to move the sets with `failoverAfter` to their standbys. Until
+    /// then nothing is stopped.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub moves_to_standbys: bool,
     /// Whether a restricted worker has drained itself. It may undo only such a drain.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drained_itself: bool,

@@ -56,6 +56,7 @@ mod service_addresses;
 mod service_key;
 mod serving;
 mod shape;
+mod shutdown;
 mod socket_access;
 pub mod spec;
 mod spelling;
@@ -151,6 +152,7 @@ pub use service_key::{InvalidServiceKey, ServiceKey};
 pub use serving::Serving;
 /// Quotes a name or path for a suggested command, which users paste into a shell.
 pub use shell_words::quote as shell_word;
+pub use shutdown::ShutdownStep;
 pub use smr_values::{constraint, pattern};
 use smr_values::{mode, natural, quantity, suggest, text, visible};
 pub use socket_access::{

@@ -156,6 +156,7 @@ async fn happen(it: &Control, chance: &mut Chance) {
                 search: None,
                 unused_volumes: Vec::new(),
                 has_started: false,
+                displaced_from: None,
                 since,
             };
             store.put(&ASSIGNMENTS.path(&key), json(&to)).await.unwrap();

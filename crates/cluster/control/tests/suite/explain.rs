@@ -57,6 +57,7 @@ async fn assign(it: &Control, index: u32, node: u64) {
         search: None,
         unused_volumes: Vec::new(),
         has_started: false,
+        displaced_from: None,
         since: at(),
     };
     let mut batch = AssignmentBatch::new();

@@ -53,6 +53,7 @@ fn to(node: Option<u64>, generation: u64) -> Assignment {
         search: None,
         unused_volumes: Vec::new(),
         has_started: false,
+        displaced_from: None,
         since: "2026-01-01T00:00:00Z".parse().unwrap(),
     }
 }

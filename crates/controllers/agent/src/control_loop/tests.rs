@@ -28,6 +28,7 @@ async fn lab(interior: Option<Arc<dyn crate::RouteInstaller>>, network: NodeNetw
     let engine = Arc::new(engine);
     let images = Arc::new(ImageSource::new(control.clone(), engine.clone(), None));
     let parts = LoopDependencies {
+        power_off: CancellationToken::new(),
         control: control.clone(),
         engine,
         images,

@@ -31,6 +31,7 @@ pub(crate) async fn assign_at(control: &Control, node: impl Fn(&ReplicaKey) -> (
                 search: None,
                 unused_volumes: Vec::new(),
                 has_started: false,
+                displaced_from: None,
                 since: object.updated,
             };
             wanted.insert(ASSIGNMENTS.path(&replica), assignment);

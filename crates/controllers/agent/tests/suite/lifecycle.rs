@@ -213,3 +213,20 @@ async fn an_object_removed_and_applied_at_once_runs_once() {
     assert_eq!(node.engine.names(), ["shop-web-1", "shop-web-2"]);
     assert!(node.engine.names().iter().all(|n| node.engine.container(n).unwrap().image == "web:2"));
 }
+
+#[tokio::test]
+async fn a_power_off_withdraws_and_stops_the_containers_and_they_run_again_after_it() {
+    let mut node = Node::start().await;
+    node.apply(&containers("web", "1", 1, "")).await;
+    node.until("it serves", |all| all.get("shop-web-1").is_some_and(|it| !it.serving.is_empty()))
+        .await;
+
+    node.power_off().await;
+    assert_eq!(calls_of(&node.engine.take_calls(), &[Operation::Stop]).len(), 1);
+    let key = STATUSES.key((ReplicaKey::new("shop", "web", 1), 1));
+    let status = node.control.row(&key).unwrap().unwrap();
+    assert!(!status.ready && status.serving.is_empty(), "{status:?}");
+
+    node.start_agent().await;
+    node.until("it serves again", |all| !all["shop-web-1"].serving.is_empty()).await;
+}

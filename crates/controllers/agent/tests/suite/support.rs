@@ -131,6 +131,12 @@ impl Node {
         runtime.shutdown_background();
     }
 
+    /// Shuts the agent down as when its machine does.
+    pub(crate) async fn power_off(&mut self) {
+        self.agent.as_ref().expect("an agent runs").0.expect_power_off();
+        self.stop_agent().await;
+    }
+
     /// Waits until the agent reports a matching engine status.
     pub(crate) async fn engine_is(&self, wanted: impl Fn(&EngineStatus) -> bool) {
         let (agent, _) = self.agent.as_ref().expect("an agent runs");

@@ -33,6 +33,7 @@ async fn search(node: &Node, volumes: &[&str]) -> u64 {
         search: Some(VolumeSearch { since: Timestamp::now(), revision, volumes }),
         unused_volumes: Vec::new(),
         has_started: false,
+        displaced_from: None,
         since: Timestamp::now(),
     };
     let key = ASSIGNMENTS.path(ReplicaKey::new("other", "db", 1));

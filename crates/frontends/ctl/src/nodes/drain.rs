@@ -24,14 +24,10 @@ pub async fn drain(
     // List the replicas first: after the drain, moved ones only show their new node.
     let query = ReplicaQuery::default();
     let before = if wait.is_some() { client.replicas(&query).await?.items } else { Vec::new() };
-    let change = NodePatch { availability: Some(Availability::Drain), ..NodePatch::default() };
+    let change =
+        NodePatch { availability: Some(Availability::Drain), stop, ..NodePatch::default() };
     let changing = client.patch_node(node, &change);
-    let mut view = with_progress_note(settings, "updating the node", changing).await?;
-    if stop {
-        let change = NodePatch { stop, ..change };
-        let stopping = client.patch_node(node, &change);
-        view = with_progress_note(settings, "updating the node", stopping).await?;
-    }
+    let view = with_progress_note(settings, "updating the node", changing).await?;
     let Some(timeout) = wait else { return Ok((view, None)) };
     wait_for_handover(settings, client, id).await;
     let mut evacuation = Evacuation::new(id, before);

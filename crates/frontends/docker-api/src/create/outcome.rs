@@ -113,6 +113,7 @@ mod tests {
                 search: None,
                 unused_volumes: Vec::new(),
                 has_started: false,
+                displaced_from: None,
                 since,
             };
             let status = ReplicaStatus { state, reason, retry_at, ..status };

@@ -77,7 +77,7 @@ impl<'a> Departure<'a> {
             return Ok(());
         }
         // Mark all nodes first, so that no data moves to one that leaves too.
-        mark_drained(api, ids, args.machines.timeout.0)?;
+        mark_drained(api, ids, false, args.machines.timeout.0)?;
         for id in ids.iter().filter(|it| survey.up.contains(it)) {
             let moved = api.call(async |client| {
                 smr_ctl::nodes::move_volumes(settings, &client, &id.to_string(), true).await

@@ -1,11 +1,13 @@
-//! Empties a node that is drained with `--move-volumes`, a few sets at a time.
+//! Moves data off a drained node, a few sets at a time: all of it with `--move-volumes`, and before a
+//! power-off the sets that would fail over.
 
 use std::collections::BTreeSet;
 
 use jiff::SignedDuration;
 use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, NODE_SETTINGS, STATUSES};
 use smr_model::{
-    CopyState, JobProgress, JobRunState, Mask, MoveTask, NodeSettings, ReplicaKey, Task,
+    Availability, CopyState, JobProgress, JobRunState, Mask, MoveTask, NodeSettings, ReplicaKey,
+    Task,
 };
 
 use super::moves::sent_by;
@@ -30,33 +32,52 @@ impl Plan<'_> {
         let row = NODE_SETTINGS.key(node);
         let Some(stored) = self.guard_raw(&row)? else { return Ok(()) };
         let settings = NODE_SETTINGS.decode(&stored)?;
-        if !settings.moves_volumes {
+        if !settings.moves_volumes && !settings.moves_to_standbys {
             return Ok(());
         }
+        let is_power_off = settings.moves_to_standbys;
         let drain = stored.mod_revision;
         let mut moves = self.runs(JOB_RUNS.query())?;
         moves.retain(|stored| matches!(stored.task, Task::Move { .. } | Task::Estimate { .. }));
         let is_moving = |members: &Members| {
             moves.iter().any(|stored| stored.is_active() && stored.key.replica == members[0])
         };
-        let (moving, mut due): (Vec<_>, Vec<_>) =
-            self.sets_on(node)?.into_iter().partition(is_moving);
-        due.retain(|members| has_attempts_left(&members[0], &moves, drain));
-        if moving.is_empty() && due.is_empty() && !self.relocates_standby(node)? {
-            self.put(&row, &NodeSettings { moves_volumes: false, ..settings });
+
+        let mut moving = 0;
+        let mut due = Vec::new();
+        for members in self.sets_on(node)? {
+            let target = if is_power_off { self.failover_target(&members, node)? } else { None };
+            if is_power_off && target.is_none() {
+                continue;
+            }
+            if is_moving(&members) {
+                moving += 1;
+            } else if has_attempts_left(&members[0], &moves, drain) {
+                due.push((members, target));
+            }
         }
-        if moving.len() >= PARALLEL_MOVES {
+
+        if moving == 0 && due.is_empty() {
+            if is_power_off {
+                self.put(&row, &NodeSettings { moves_to_standbys: false, ..settings });
+            } else if !self.relocates_standby(node)? {
+                self.put(&row, &NodeSettings { moves_volumes: false, ..settings });
+            }
+        }
+        if moving >= PARALLEL_MOVES {
             return Ok(());
         }
         let (in_motion, just_moved) = self.moved_replicas(&moves)?;
-        for members in &due {
+        for (members, target) in &due {
             // Two stopped replicas may be all of a service, or the quorum of a database.
             if in_motion.iter().any(|other| is_sibling(other, members)) {
                 continue;
             }
             let checked = match self.unready_sibling(members)? {
-                None => self.check_move(&members[0], None),
+                None => self.check_move(&members[0], *target),
                 Some(sibling) if just_moved.contains(&sibling) => continue,
+                // The power-off would stop it for longer.
+                Some(_) if is_power_off => self.check_move(&members[0], *target),
                 Some(sibling) => refused(
                     format!(
                         "{} is not ready, and the move would stop another replica",
@@ -74,6 +95,21 @@ impl Plan<'_> {
             };
         }
         Ok(())
+    }
+
+    /// Returns the node of the standby that would take over by itself if the set's node were lost.
+    fn failover_target(&self, members: &Members, node: u64) -> Result<Option<u64>> {
+        let found = unless_refused(self.set_for_failover(&members[0]))?.flatten();
+        let Some((_, Some(standby))) = found else { return Ok(None) };
+        let settings = self.read(&NODE_SETTINGS.key(standby.node))?.unwrap_or_default();
+        let defined = self.assigned_replica(&standby.first)?;
+
+        let fails_over = standby.copy.failover_after.is_some()
+            && defined.is_some_and(|it| it.standby().is_some_and(|it| it.failover_after.is_some()));
+        let can_move = self.is_up(node)?
+            && self.is_up(standby.node)?
+            && settings.availability == Availability::Active;
+        Ok((fails_over && can_move).then_some(standby.node))
     }
 
     /// Returns the sets with data on a node. A replica whose set cannot be copied is one by itself.

@@ -16,6 +16,7 @@ use smr_state::{KeyRange, KeyValue, Op};
 mod failover;
 mod readers;
 mod removals;
+mod shutdown;
 
 use super::*;
 use crate::{AppliedObject, GenerationCause, GenerationImages};

@@ -203,7 +203,7 @@ impl Nodes {
 
     /// Returns whether a replica that no other node can run may stay on this drained or lost node.
     pub(super) fn may_keep_running(&self, at: u32) -> bool {
-        self.info(at).is_some_and(|info| !info.stops_all)
+        self.info(at).is_some_and(|info| !info.stops_all || info.stops_itself)
     }
 
     pub(super) fn is_up(&self, at: u32) -> bool {

@@ -111,7 +111,7 @@ impl Scheduler {
     }
 }
 
-fn is_movable(item: &ReplicaEntry) -> bool {
+pub(super) fn is_movable(item: &ReplicaEntry) -> bool {
     item.held.is_none()
         && !item.done
         && item.data_on.is_none()

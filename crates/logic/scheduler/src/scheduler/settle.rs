@@ -12,7 +12,7 @@ use super::{
     Scheduler,
     evaluator::{NodeEvaluator, Ranking},
     nodes::{Nodes, ReplicaRef},
-    verdict::{Verdict, verdict},
+    verdict::{Verdict, staying_code, verdict},
     workloads::{ReplicaEntry, WorkloadEntry},
 };
 use crate::{
@@ -174,10 +174,9 @@ impl Scheduler {
                         || (!item.changed && entry.workload.rules.reschedule != Reschedule::Always);
                     // A node that is down keeps its replica until the node is removed or drained.
                     let may_stay = item.done
-                        || self
-                            .nodes
-                            .info(node)
-                            .is_some_and(|info| info.availability != Availability::Drain);
+                        || self.nodes.info(node).is_some_and(|it| {
+                            it.availability != Availability::Drain || it.stops_itself
+                        });
                     item.node == Some(node) && may_stay && (fixed || view.suits(node))
                 });
                 (stays || (self.nodes.loads[node as usize].accepts && view.suits(node)))
@@ -533,14 +532,15 @@ impl Scheduler {
         item: &ReplicaEntry,
         node: u32,
     ) -> Decision {
-        let availability = self.nodes.info(node).map(|info| info.availability);
-        if availability == Some(Availability::Drain) {
+        if let Some(info) =
+            self.nodes.info(node).filter(|it| it.availability == Availability::Drain)
+        {
             let others = match self.nodes.members().count() {
                 1 => "the cluster has no other node".to_owned(),
                 _ => format!("no other node fits: {}", self.why_no_node(view, entry, item)),
             };
             let text = format!("node {} is drained, and {others}", self.name(node));
-            let reason = Reason::new(ReasonCode::NodeDrained, text);
+            let reason = Reason::new(staying_code(info), text);
             return Decision::Waiting { node: self.nodes.id(node), reason };
         }
         match view.refusal(&self.nodes, entry, item, node, true) {

@@ -82,6 +82,8 @@ pub(super) fn verdict(
     if info.availability == Availability::Drain {
         let verdict = if never_moves {
             wait_with(staying_code(info), "is drained, and `reschedule` is `never`".to_owned())
+        } else if rules.is_global() && info.stops_itself {
+            wait_with(staying_code(info), "is shutting down".to_owned())
         } else {
             Verdict::Place
         };
@@ -114,7 +116,7 @@ pub(super) fn verdict(
 /// includes the reboot that follows it.
 fn kept_reason(node: &Node, container: KeptContainer) -> Option<(ReasonCode, &'static str)> {
     let is_drained = node.availability == Availability::Drain;
-    if is_drained && node.stops_all {
+    if is_drained && node.stops_all && !node.stops_itself {
         let why = "is drained; the container starts again when the node is uncordoned";
         Some((ReasonCode::StoppedByDrain, why))
     } else if node.health == Health::Down && container == KeptContainer::Stopped {
@@ -131,6 +133,6 @@ fn kept_reason(node: &Node, container: KeptContainer) -> Option<(ReasonCode, &'s
 }
 
 /// Returns the reason code for a replica that keeps running on this drained node.
-fn staying_code(node: &Node) -> ReasonCode {
+pub(super) fn staying_code(node: &Node) -> ReasonCode {
     if node.stops_all { ReasonCode::NodeStopped } else { ReasonCode::NodeDrained }
 }
