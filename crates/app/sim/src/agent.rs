@@ -301,6 +301,7 @@ impl Agent {
             | Command::ForgetRoutes(_)
             | Command::SyncSeeds { .. }
             | Command::RewriteSecrets { .. }
+            | Command::CheckPrimary { .. }
             | Command::UpdateInfrastructure
             | Command::CheckInfrastructure
             | Command::NeedNetworks(_)

@@ -337,12 +337,14 @@ pub(crate) fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSetti
     let mut new = old.clone();
     new.availability = patch.availability.unwrap_or(old.availability);
     let is_drained = new.availability == Availability::Drain;
-    if (patch.stop || patch.move_volumes) && !is_drained {
+    let options =
+        [("stop", patch.stop), ("moveVolumes", patch.move_volumes), ("force", patch.force)];
+    if let Some((name, _)) = options.into_iter().find(|(_, is_set)| *is_set && !is_drained) {
         let (value, allowed) = ("true".to_owned(), "only with `drain`".to_owned());
-        let name = if patch.stop { "stop" } else { "moveVolumes" };
         return Err(Error::Parameter { name, value, allowed });
     }
     new.moves_volumes = is_drained && (patch.move_volumes || old.moves_volumes);
+    new.forces_members = is_drained && (patch.force || old.forces_members);
     new.drained_itself &= patch.availability.is_none();
     new.set_stops_all(is_drained && (patch.stop || old.stops_all));
     for label in &patch.remove_labels {

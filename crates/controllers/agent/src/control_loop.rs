@@ -91,6 +91,8 @@ pub(crate) struct ControlLoop {
     actions: JoinSet<()>,
     /// Cancellation tokens of the actions in progress, by replica.
     cancels: BTreeMap<ReplicaKey, CancellationToken>,
+    /// The repeated checks for the primary, which end when they are dropped.
+    primary_checks: BTreeMap<ReplicaKey, tokio_util::sync::DropGuard>,
     /// What other tasks wait for.
     waiters: Vec<Waiter>,
     /// `Some` while containers are being listed; `Some(true)` if another list must follow.
@@ -118,6 +120,7 @@ impl ControlLoop {
             images: Arc::default(),
             actions: JoinSet::new(),
             cancels: BTreeMap::new(),
+            primary_checks: BTreeMap::new(),
             waiters: Vec::new(),
             listing: None,
             list_at: None,

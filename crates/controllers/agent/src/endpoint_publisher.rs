@@ -48,6 +48,7 @@ impl EndpointPublisher {
             }
             endpoints.set_exposed(key, ExposedPorts::from_status(status));
             endpoints.set_condition(key, Condition::from_status(status));
+            endpoints.set_role(key, status.role);
             if !status.addresses.is_empty() {
                 endpoints.containers.insert(key.clone(), vec![status.addresses.clone()]);
             }
@@ -70,6 +71,7 @@ impl EndpointPublisher {
         let exposed = status.and_then(ExposedPorts::from_status);
         let condition = status.and_then(Condition::from_status);
         let unready = status.and_then(unready_addresses);
+        let role = status.and_then(|status| status.role);
         let mut removed = None;
         self.endpoints.send_if_modified(|endpoints| {
             let before = endpoints.replicas.get(key);
@@ -77,6 +79,7 @@ impl EndpointPublisher {
                 && endpoints.unready.get(key) == unready
                 && endpoints.conditions.get(key) == condition.as_ref()
                 && endpoints.exposed.get(key) == exposed.as_ref()
+                && endpoints.roles.get(key) == role.as_ref()
             {
                 return false;
             }
@@ -87,6 +90,7 @@ impl EndpointPublisher {
             endpoints.version = sequence;
             endpoints.set_exposed(key, exposed);
             endpoints.set_condition(key, condition);
+            endpoints.set_role(key, role);
             match unready {
                 Some(addresses) => endpoints.unready.insert(key.clone(), addresses.clone()),
                 None => endpoints.unready.remove(key),

@@ -1,4 +1,4 @@
-//! Readiness and liveness probes, run from the node.
+//! Readiness and liveness probes and the check for the primary, run from the node.
 
 mod first_check;
 
@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use smr_engine::{Container, ContainerEngine, ErrorClass, Health};
 use smr_model::{ReasonCode, spec::HttpMethod};
 use smr_reconcile::{ActionError, ActionErrorKind, Outcome, Probe, ProbeCheck, Rendered};
+use smr_replicas::PrimaryCheck;
 use tokio::{
     net::TcpStream,
     sync::broadcast::{self, error::RecvError},
@@ -217,6 +218,29 @@ pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[P
         }
     }
     Outcome::Done
+}
+
+/// Repeats the check for the primary until it is dropped, and calls `report` with each new result.
+pub(crate) async fn follow_primary(
+    engine: &dyn ContainerEngine,
+    PrimaryCheck { container, probe }: &PrimaryCheck,
+    report: impl Fn(bool),
+) {
+    let mut ticks = tokio::time::interval(probe.interval);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
+    let mut last = None;
+    loop {
+        ticks.tick().await;
+        let passes = match attempt(engine, container, probe, probe.timeout).await {
+            // The controller learns of an exit by itself, and a container outlives a restart of its engine.
+            Err(ProbeError::ContainerGone(_)) => continue,
+            result => result.is_ok(),
+        };
+        if last.replace(passes) != Some(passes) {
+            report(passes);
+        }
+    }
 }
 
 async fn failed(

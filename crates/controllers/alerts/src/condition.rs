@@ -9,6 +9,7 @@ mod jobs;
 mod links;
 mod lost_routes;
 mod nodes;
+mod primaries;
 mod releases;
 mod replicas;
 mod repositories;
@@ -246,6 +247,7 @@ impl ClusterView {
         self.evaluate_take_overs(&mut evaluation);
         self.evaluate_repositories(&mut evaluation);
         self.evaluate_jobs(&mut evaluation, now);
+        self.evaluate_primaries(&mut evaluation, now);
 
         // Each of these is covered by the problems that were found before it.
         self.evaluate_releases(&mut evaluation, now);

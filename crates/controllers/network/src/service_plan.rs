@@ -65,6 +65,15 @@ impl ServicePlanner {
         self.objects.keys().cloned().collect()
     }
 
+    /// Returns each virtual address that leads to a primary, with the address of that primary.
+    pub(crate) fn primaries(&self, endpoints: &Endpoints) -> BTreeSet<(Ipv4Addr, Ipv4Addr)> {
+        let services = endpoints.objects_with_primary().filter_map(|it| self.objects.get(it));
+        let pairs = services.flatten().flat_map(|(address, (_, replicas))| {
+            replicas.iter().map(move |replica| (*address, *replica))
+        });
+        pairs.collect()
+    }
+
     /// Returns the desired routing.
     pub(crate) fn plan(&self, interfaces: &HostInterfaces) -> ServiceRouting {
         let device = interfaces.device.clone();

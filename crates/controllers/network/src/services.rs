@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr},
     sync::Arc,
     time::Duration,
 };
@@ -14,7 +14,9 @@ use smr_config::Config;
 use smr_control::Reflector;
 use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_engine::Network;
-use smr_host_net::{HostError, ServiceBridge, ServiceRouting, ServiceRules};
+use smr_host_net::{
+    HostError, ServiceBridge, ServiceRouting, ServiceRules, reset_connections_through,
+};
 use smr_mesh::is_isolated_bridge;
 use tokio::{sync::watch, time::Instant};
 
@@ -83,6 +85,19 @@ impl Services {
         }
     }
 
+    /// Clients of a former primary would keep their connections, and fail at every write.
+    fn reset_connections(&self, former: Vec<(Ipv4Addr, Ipv4Addr)>) {
+        if former.is_empty() {
+            return;
+        }
+        let tag = self.context.config.overlay.interface.clone();
+        tokio::spawn(async move {
+            if let Err(error) = reset_connections_through(&tag, &former).await {
+                tracing::warn!(error = %error_chain(&error), "cannot reset the connections to a former primary");
+            }
+        });
+    }
+
     async fn follow(&mut self, mut rules: ServiceRules) {
         let mut endpoints = Endpoints::new(self.context.control.node_id());
         let mut changes = Reflector::for_cache::<Endpoints>(self.context.control.store());
@@ -94,6 +109,7 @@ impl Services {
         changes.update(&mut endpoints).await;
         let mut installed: Option<ServiceRouting> = None;
         let mut has_rules = false;
+        let mut primaries = BTreeSet::new();
         let started = Instant::now();
 
         loop {
@@ -127,6 +143,10 @@ impl Services {
             if is_loaded && installed.as_ref() != Some(&plan) {
                 installed = self.apply(&mut rules, plan).await;
                 has_rules = installed.as_ref().map_or(has_rules, |it| !it.services.is_empty());
+            }
+            if installed.is_some() {
+                let former = std::mem::replace(&mut primaries, planner.primaries(&endpoints));
+                self.reset_connections(former.difference(&primaries).copied().collect());
             }
 
             // A rejected change leaves the earlier rules in place. If the kernel never took any, DNS

@@ -148,6 +148,9 @@ fn build_parts(
         objects.insert(ServiceKey::new(key.group, key.name));
     }
 
+    let sets: Vec<ServiceKey> = objects.iter().filter_map(|it| endpoints.set_of(it)).collect();
+    objects.extend(sets);
+
     for ServiceKey { group, name: object } in objects {
         let part = format!("{group}/{object}");
         add_part(part, &|zone| {

@@ -63,7 +63,7 @@ pub(crate) use ip::read_address;
 pub use open_ports::{keep_ports_open, open_ports};
 pub use ports::PortRules;
 pub use redirect::{Fallback, Redirect, Redirects};
-pub use reset::reset_connections_to;
+pub use reset::{reset_connections_through, reset_connections_to};
 pub use services::{Service, ServiceBridge, ServiceRouting, ServiceRules};
 pub use sysctl::is_forwarding;
 pub use uplink::Uplink;

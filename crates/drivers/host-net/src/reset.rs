@@ -1,10 +1,10 @@
-//! Ends the connections to the containers of a node that has died.
+//! Ends the connections to the containers of a node that has died, and to a former primary.
 //!
 //! Their clients would otherwise hang until TCP gives up, or forever if they only wait for data. Each
 //! gets a [probe](crate::probe), and a short-lived table answers its reply with a reset.
 
 use std::{
-    net::{SocketAddr, SocketAddrV4},
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
     time::Duration,
 };
 
@@ -43,14 +43,14 @@ fn v4(address: SocketAddr) -> Option<SocketAddrV4> {
     }
 }
 
-fn rules(streams: &[&Connection]) -> Ruleset {
-    let addresses = streams.iter().flat_map(|it| [it.address, it.replica]).filter_map(v4);
+fn rules(addresses: impl Iterator<Item = SocketAddr>) -> Ruleset {
+    let addresses = addresses.filter_map(v4);
     let elements: Elements =
         addresses.map(|it| (it.ip().octets().to_vec(), Value::Expiring(ANSWER_TIME))).collect();
     let mut table = Ruleset { sets: vec![(DESTINATIONS, elements)], ..Ruleset::default() };
     for chain in &CHAINS {
         let open = Expressions::new().destination_in(&DESTINATIONS).tcp_without_syn();
-        table.push(chain.name, open.reject_with_reset(), "the replica's node is down");
+        table.push(chain.name, open.reject_with_reset(), "the replica no longer serves");
     }
     table
 }
@@ -61,10 +61,39 @@ fn rules(streams: &[&Connection]) -> Ruleset {
 ///
 /// Do not call this for a node whose process merely restarts: its connections would resume.
 pub async fn reset_connections_to(tag: &str, subnets: &[Ipv4Net]) -> Result<usize, HostError> {
-    let failed = |source| nft_error("delete the connections to a node", source);
+    let is_lost = |it: &Connection| {
+        subnets.iter().any(|subnet| IpNet::V4(*subnet).contains(&it.replica.ip()))
+    };
+    reset(tag, is_lost, |it| [it.address, it.replica]).await
+}
+
+/// Like [`reset_connections_to`], for those that a virtual address has led to a replica, given as pairs.
+/// The replica's other connections stay, such as those to its peers.
+pub async fn reset_connections_through(
+    tag: &str,
+    pairs: &[(Ipv4Addr, Ipv4Addr)],
+) -> Result<usize, HostError> {
+    let is_listed = |it: &Connection| {
+        pairs
+            .iter()
+            .any(|(address, replica)| it.address.ip() == *address && it.replica.ip() == *replica)
+    };
+    reset(tag, is_listed, |it| [it.address]).await
+}
+
+/// `rejected` returns the destinations whose open connections get a reset for a moment.
+async fn reset<const N: usize>(
+    tag: &str,
+    is_ended: impl Fn(&Connection) -> bool,
+    rejected: fn(&Connection) -> [SocketAddr; N],
+) -> Result<usize, HostError> {
+    static TABLE_IN_USE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _turn = TABLE_IN_USE.lock().await;
+
+    let failed = |source| nft_error("delete connections", source);
     let mut connections = Connections::open().map_err(failed)?;
     let mut found = connections.list(Filter::All).map_err(failed)?;
-    found.retain(|it| subnets.iter().any(|subnet| IpNet::V4(*subnet).contains(&it.replica.ip())));
+    found.retain(is_ended);
     let streams: Vec<&Connection> = found.iter().filter(|it| it.is_open_stream()).collect();
     // An entry would reject the probe, whose sequence number is wrong.
     connections.delete(&found).map_err(failed)?;
@@ -72,7 +101,7 @@ pub async fn reset_connections_to(tag: &str, subnets: &[Ipv4Net]) -> Result<usiz
         return Ok(found.len());
     }
     let table = table(tag);
-    let changes = rules(&streams).replace_all(&table, &CHAINS);
+    let changes = rules(streams.iter().flat_map(|it| rejected(it))).replace_all(&table, &CHAINS);
     commit(&mut firewall::open()?, &format!("create table `inet {table}`"), changes)?;
     for (address, client) in streams.iter().filter_map(|it| v4(it.address).zip(v4(it.client))) {
         if let Err(error) = probe::forward_empty_ack(address, client) {

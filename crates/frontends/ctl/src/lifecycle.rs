@@ -114,7 +114,8 @@ async fn start_one(settings: &Settings, target: &ObjectRef, args: &ReplicaStartA
 }
 
 async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs) -> Outcome {
-    let query = RestartQuery { pull: args.pull, ignore_pull_failures: args.ignore_pull_failures };
+    let RestartArgs { pull, ignore_pull_failures, force, .. } = *args;
+    let query = RestartQuery { pull, ignore_pull_failures, force };
     let (group, name, before, response) =
         with_replica(settings, target, async |client, group, replica| {
             let before = match args.waiting.wait {

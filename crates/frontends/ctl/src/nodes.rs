@@ -122,6 +122,11 @@ async fn set_availability(
 async fn drain_node(settings: &Settings, args: &NodeDrainArgs) -> Outcome {
     let client = settings.client()?;
     let wait = args.wait.then_some(args.timeout.0);
+    if args.force {
+        let availability = Some(Availability::Drain);
+        let change = NodePatch { availability, force: true, ..NodePatch::default() };
+        patch(settings, &args.node.node, &change).await?;
+    }
     if args.move_volumes {
         move_volumes(settings, &client, &args.node.node, args.wait).await?;
     }

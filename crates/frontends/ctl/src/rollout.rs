@@ -28,7 +28,8 @@ pub(crate) async fn run(settings: &Settings, command: RolloutCommand) -> Outcome
             change(settings, &args.resource, RolloutAction::Pause, None).await
         }
         RolloutCommand::Resume(args) => {
-            change(settings, &args.resource, RolloutAction::Resume, None).await
+            let action = if args.force { RolloutAction::Force } else { RolloutAction::Resume };
+            change(settings, &args.resource.resource, action, None).await
         }
         RolloutCommand::Promote(args) => {
             change(settings, &args.resource, RolloutAction::Promote, None).await
@@ -233,7 +234,7 @@ async fn change(
     let response = with_progress_note(settings, "updating the rollout", request).await?;
     settings.printer.line(match action {
         RolloutAction::Pause => format!("{key}: rollout paused"),
-        RolloutAction::Resume => format!("{key}: rollout resumed"),
+        RolloutAction::Resume | RolloutAction::Force => format!("{key}: rollout resumed"),
         RolloutAction::Promote => format!("{key}: rollout promoted to all replicas"),
         RolloutAction::Undo => format!("{key}: rolling back as generation {}", response.generation),
     })?;

@@ -34,6 +34,9 @@ pub(crate) fn describe(subject: &ProblemSubject) -> Value {
         }
         ProblemSubject::Rollout(service) => of_service(service, "rollout"),
         ProblemSubject::Site(service) => of_service(service, "site"),
+        ProblemSubject::Primary(set) => {
+            named("projects", &set.group, &format!("primary of {}", set.name))
+        }
         ProblemSubject::Release(group) => named("projects", group, "release"),
         ProblemSubject::Repository(key) => object("gitops", &key.group, &key.name, ""),
         ProblemSubject::RouteCertificate(host) => named("routes", host, ""),

@@ -461,6 +461,27 @@ impl Read for RawValue {
     }
 }
 
+/// Settings that need no field. The key alone, or `true`, stands for an empty mapping.
+#[derive(Clone, Serialize)]
+pub struct Switch(pub RawValue);
+
+impl Read for Switch {
+    fn read(node: &Node, reader: &mut Reader<'_>) -> Option<Self> {
+        match RawValue::read(node, reader)? {
+            RawValue(Value::Bool(true)) => Self::from_null(),
+            settings => Some(Self(settings)),
+        }
+    }
+
+    fn from_null() -> Option<Self> {
+        Some(Self(RawValue(Value::Object(serde_json::Map::new()))))
+    }
+
+    fn weight(&self) -> usize {
+        self.0.weight()
+    }
+}
+
 impl Serialize for RawValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.serialize(serializer)

@@ -8,6 +8,7 @@ mod directories;
 mod hooks;
 mod host_config;
 mod large_files;
+mod members;
 mod mount_options;
 mod mounts;
 mod network_mode;
@@ -321,6 +322,7 @@ impl Converter<'_> {
         self.ports(name, service, &uncloud.ports, &mut spec);
         self.routes(name, service, &uncloud.routes, &mut spec);
         self.schedules(name, service, &mut spec);
+        self.members(name, service, &mut spec);
         self.mounts(name, service, &mut spec);
         self.dependencies(name, service, &mut spec);
         self.health(name, service, &mut spec);

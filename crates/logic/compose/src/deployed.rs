@@ -4,10 +4,12 @@
 //! mounts it, and on a node it mounts the directory itself. Renaming a service, or applying from
 //! another machine, would thus leave the data behind. The node that receives the definitions
 //! corrects that: `sources` finds each directory, `nodes` sends services to host directories, and
-//! `replicas` sends readers and further replicas to their volumes. `hosts` adds what else needs one node.
+//! `replicas` sends readers and further replicas to their volumes, and `members` gives each member its own.
+//! `hosts` adds what else needs one node.
 
 mod files;
 mod hosts;
+mod members;
 mod nested;
 mod nodes;
 mod replicas;
@@ -107,6 +109,7 @@ impl DeployedProject<'_> {
         self.send_to_directories(&mut services, &converted, &known, &mut result);
         self.replace_volume_objects(definitions, &converted, &mut result);
         self.review_seeds(definitions, mounts, &mut result);
+        self.separate_member_volumes(definitions, &mut result);
         result
     }
 

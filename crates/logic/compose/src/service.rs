@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 use smr_model::tree::{Content, Node};
 
 use crate::{
-    collection::{Item, Labels, List, Pairs, RawValue, Table},
+    collection::{Item, Labels, List, Pairs, RawValue, Switch, Table},
     command::Command,
     deploy::{Deploy, Devices},
     hook::Hooks,
@@ -141,6 +141,7 @@ named_fields! {
         x_routes as "x-routes": List<RouteEntry>,
         x_schedule as "x-schedule": RawValue,
         x_standby as "x-standby": RawValue,
+        x_members as "x-members": Switch,
         x_smr as "x-smr": RawValue,
     }
 }

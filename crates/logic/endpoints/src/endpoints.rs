@@ -12,12 +12,15 @@ use smr_keyspace::{
     STATUSES, SUBNETS, service_of,
 };
 use smr_mesh::{Lease, NetworkConfig};
-use smr_model::{Health, Member, PortMapping, ReplicaKey, ServiceAddresses, ServiceKey};
+use smr_model::{
+    Health, Member, PortMapping, ReplicaKey, ServiceAddresses, ServiceKey, keep_primary,
+};
 use smr_state::{Cache, Event, KeyValue, Revision};
 
 use crate::{
     CLUSTER, LocalEndpoints,
     aliases::NetworkAliases,
+    members::{Members, Membership},
     rank::{Addresses, Rank, best},
     record::{Object, Status},
 };
@@ -62,6 +65,7 @@ pub struct Endpoints {
     links: Links,
     /// The objects with one replica.
     singles: BTreeSet<ServiceKey>,
+    sets: Members,
     /// The virtual addresses of the objects that have any.
     service_addresses: BTreeMap<ServiceKey, ServiceAddresses>,
     /// The objects whose containers have their own DNS servers.
@@ -99,9 +103,17 @@ impl Cache for Endpoints {
 
     fn replace(&mut self, revision: Revision, kvs: &[KeyValue]) {
         let unreachable = std::mem::take(&mut self.unreachable);
+        let last = std::mem::take(&mut self.sets.last);
         *self = Self { unreachable, revision, ..Self::new(self.me) };
         for kv in kvs {
             self.set(kv.into());
+        }
+
+        // A status may have come before its object.
+        self.sets.last = last;
+        self.sets.forget_former();
+        for ((key, node), status) in self.statuses.iter().filter(|(_, it)| it.is_running()) {
+            self.sets.observe(key, *node, &status.addresses);
         }
         self.changed = EndpointChanges {
             all: true,
@@ -153,6 +165,11 @@ impl Endpoints {
     fn set(&mut self, change: Change<'_>) {
         if let Some((id, row)) = change.row(&STATUSES.view::<Status>()) {
             self.changed.replicas.insert(id.0.clone());
+            if let Row::Present(status) = &row
+                && status.is_running()
+            {
+                self.changed.replicas.extend(self.sets.observe(&id.0, id.1, &status.addresses));
+            }
             match row {
                 Row::Unreadable(error) => self.changed.unreadable.push(error.key),
                 row => row.update(&mut self.statuses, id),
@@ -195,6 +212,7 @@ impl Endpoints {
         self.with_dns.remove(&key);
         self.links.remove(&key);
         self.singles.remove(&key);
+        self.set_membership(&key, &row);
         let definition = match row {
             Row::Present(object) => object.definition,
             Row::Deleted => return,
@@ -218,6 +236,22 @@ impl Endpoints {
             self.with_dns.insert(key.clone());
         }
         self.objects.insert(key, spec.networks());
+    }
+
+    fn set_membership(&mut self, key: &ServiceKey, row: &Row<Object>) {
+        let membership = match row {
+            Row::Present(object) => Membership::from_spec(&object.definition.spec),
+            Row::Deleted | Row::Unreadable(_) => None,
+        };
+        let before = match membership {
+            Some(membership) => self.sets.services.insert(key.clone(), membership),
+            None => self.sets.services.remove(key),
+        };
+
+        if let Some(before) = before {
+            self.changed.objects.extend(before.set.map(|set| ServiceKey::new(&key.group, set)));
+            self.changed.replicas.extend(self.sets.forget_former());
+        }
     }
 
     fn set_member(&mut self, node: u64, row: Row<Member>) {
@@ -272,14 +306,54 @@ impl Endpoints {
 
     /// Returns the endpoints that clients of an object are sent to: the healthy ones, or else the
     /// unhealthy ones, or else the unreachable ones, or else those that may be waiting for their peers.
+    ///
+    /// Of members with a `primary` check, only the primary counts. The name of a set stands for the
+    /// services in it, and that of a single member for itself, ready or not.
     pub fn for_object<'a>(
         &'a self,
         local: &'a LocalEndpoints,
         group: &str,
         name: &str,
     ) -> impl Iterator<Item = Endpoint<'a>> {
-        let ranked = self.ranked(local, object_range(group, name));
-        best(ranked.filter(|(rank, _)| *rank != Rank::Starting), |it| it.network)
+        let membership = self.sets.of(group, name);
+        if membership.is_some_and(Membership::is_single) {
+            let own: Vec<_> = self.for_replica(local, &ReplicaKey::new(group, name, 1)).collect();
+            return own.into_iter();
+        }
+
+        let of_set = self.services_of_set(group, name);
+        let names = of_set.iter().map(|it| it.name.as_str()).chain([name]);
+        let ranked = names.flat_map(|name| self.ranked(local, object_range(group, name)));
+        let mut ranked: Vec<_> = ranked.filter(|(rank, _)| *rank != Rank::Starting).collect();
+        if membership.is_some() || !of_set.is_empty() {
+            keep_primary(&mut ranked, |(_, it)| {
+                if it.node == self.me {
+                    local.roles.get(it.replica).copied()
+                } else {
+                    self.statuses.get(&(it.replica.clone(), it.node))?.role
+                }
+            });
+        }
+        best(ranked.into_iter(), |it| it.network).collect::<Vec<_>>().into_iter()
+    }
+
+    /// Returns the services in the set with this name, unless an object has that name itself.
+    fn services_of_set(&self, group: &str, name: &str) -> Vec<&ServiceKey> {
+        let mut services = self.sets.of_set(group, name);
+        services.retain(|_| !self.objects.contains_key(&ServiceKey::new(group, name)));
+        services
+    }
+
+    /// Returns the name that also leads to a service's replicas, because it is that of their set.
+    pub fn set_of(&self, service: &ServiceKey) -> Option<ServiceKey> {
+        let set = self.sets.services.get(service)?.set.as_ref()?;
+        Some(ServiceKey::new(&service.group, set))
+    }
+
+    /// Returns the objects whose addresses lead only to the primary of their members.
+    pub fn objects_with_primary(&self) -> impl Iterator<Item = &ServiceKey> {
+        let all = self.sets.services.iter();
+        all.filter(|(_, it)| it.has_primary && !it.is_single()).map(|(key, _)| key)
     }
 
     /// Returns the endpoints of all running replicas of an object, ready or not.
@@ -292,13 +366,20 @@ impl Endpoints {
         best(self.ranked(local, object_range(group, name)), |it| (it.replica.index, it.network))
     }
 
-    /// Like `running`, for one replica.
+    /// Like `running`, for one replica. A member that does not run has its last addresses.
     pub fn for_replica<'a>(
         &'a self,
         local: &'a LocalEndpoints,
         key: &ReplicaKey,
     ) -> impl Iterator<Item = Endpoint<'a>> {
-        best(self.ranked(local, key.clone()..=key.clone()), |it| it.network)
+        let mut ranked: Vec<_> = self.ranked(local, key.clone()..=key.clone()).collect();
+        if let Some((replica, (node, addresses))) = self.sets.last.get_key_value(key)
+            && ranked.is_empty()
+        {
+            let last = self.endpoints(replica, *node, addresses);
+            ranked.extend(last.map(|it| (Rank::Unreachable, it)));
+        }
+        best(ranked.into_iter(), |it| it.network)
     }
 
     fn ranked<'a>(
@@ -326,15 +407,22 @@ impl Endpoints {
                 (key, *node, (rank.max(best), addresses))
             });
         own.chain(others).flat_map(move |(replica, node, (rank, addresses))| {
-            addresses
-                .iter()
-                .filter_map(move |(network, address)| {
-                    Some(Endpoint { replica, node, network, address: address.parse().ok()? })
-                })
-                .filter(|it| {
-                    it.node == self.me || it.network == CLUSTER || self.is_in_overlay(it.address)
-                })
-                .map(move |it| (rank, it))
+            self.endpoints(replica, node, addresses).map(move |it| (rank, it))
+        })
+    }
+
+    /// Returns those of a container's addresses that mean it on this node.
+    fn endpoints<'a>(
+        &'a self,
+        replica: &'a ReplicaKey,
+        node: u64,
+        addresses: &'a Addresses,
+    ) -> impl Iterator<Item = Endpoint<'a>> {
+        let all = addresses.iter().filter_map(move |(network, address)| {
+            Some(Endpoint { replica, node, network, address: address.parse().ok()? })
+        });
+        all.filter(|it| {
+            it.node == self.me || it.network == CLUSTER || self.is_in_overlay(it.address)
         })
     }
 
@@ -352,7 +440,8 @@ impl Endpoints {
     /// Returns the networks of an object's containers.
     pub fn networks(&self, group: &str, name: &str) -> impl Iterator<Item = &str> {
         let key = ServiceKey::new(group, name);
-        self.objects.get(&key).into_iter().flatten().map(String::as_str)
+        let key = self.services_of_set(group, name).first().copied().unwrap_or(&key);
+        self.objects.get(key).into_iter().flatten().map(String::as_str)
     }
 
     /// Returns an object's aliases.
@@ -489,7 +578,8 @@ impl Endpoints {
             .keys()
             .map(|(key, _)| key)
             .chain(local.replicas.keys())
-            .chain(local.conditions.keys());
+            .chain(local.conditions.keys())
+            .chain(self.sets.last.keys());
         EndpointChanges {
             members: true,
             objects: self.objects.keys().chain(self.service_addresses.keys()).cloned().collect(),

@@ -15,6 +15,7 @@
 mod aliases;
 mod endpoints;
 mod local;
+mod members;
 mod rank;
 mod record;
 mod services;

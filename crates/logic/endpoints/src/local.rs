@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use smr_model::{Exposure, PortMapping, ReplicaKey, ReplicaStatus};
+use smr_model::{Exposure, MemberRole, PortMapping, ReplicaKey, ReplicaStatus};
 
 /// The replicas on this node that are serving.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub struct LocalEndpoints {
     pub unready: BTreeMap<ReplicaKey, BTreeMap<String, String>>,
     /// The replicas that run, but get clients only if there is no better one.
     pub conditions: BTreeMap<ReplicaKey, Condition>,
+    /// The roles of the members that have a `primary` check.
+    pub roles: BTreeMap<ReplicaKey, MemberRole>,
 }
 
 /// Why a running replica is not the first choice for clients.
@@ -91,6 +93,14 @@ impl LocalEndpoints {
         };
     }
 
+    /// Sets or removes the role of a replica.
+    pub fn set_role(&mut self, key: &ReplicaKey, role: Option<MemberRole>) {
+        match role {
+            Some(role) => self.roles.insert(key.clone(), role),
+            None => self.roles.remove(key),
+        };
+    }
+
     /// Returns whether the health check of a serving replica fails.
     pub fn is_unhealthy(&self, key: &ReplicaKey) -> bool {
         self.conditions.get(key) == Some(&Condition::Unhealthy)
@@ -104,10 +114,11 @@ impl LocalEndpoints {
         differing(&self.containers, &previous.containers)
     }
 
-    /// Returns the replicas whose addresses or conditions differ from those in `previous`.
+    /// Returns the replicas whose addresses, conditions or roles differ from those in `previous`.
     pub fn changed_since<'o>(&'o self, previous: &'o Self) -> impl Iterator<Item = &'o ReplicaKey> {
         differing(&self.replicas, &previous.replicas)
             .chain(differing(&self.conditions, &previous.conditions))
+            .chain(differing(&self.roles, &previous.roles))
     }
 }
 

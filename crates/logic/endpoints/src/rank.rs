@@ -35,12 +35,13 @@ impl Rank {
 }
 
 impl Status {
+    pub(crate) fn is_running(&self) -> bool {
+        self.engine_state == "running"
+    }
+
     /// Returns the rank and addresses of the container that serves or starts.
     pub(crate) fn ranked(&self) -> (Rank, &Addresses) {
-        if self.serving.is_empty()
-            && self.state.awaits_readiness()
-            && self.engine_state == "running"
-        {
+        if self.serving.is_empty() && self.state.awaits_readiness() && self.is_running() {
             (Rank::starting(self.awaits_peers), &self.addresses)
         } else {
             (Rank::serving(self.ready && self.fails_check), &self.serving)

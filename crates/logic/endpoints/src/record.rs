@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
-use smr_model::{ContainerFacts, PortMapping, ReplicaState};
+use smr_model::{ContainerFacts, MemberRole, PortMapping, ReplicaState};
 
 /// The relevant fields of a replica status.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
@@ -17,6 +17,7 @@ pub(crate) struct Status {
     pub(crate) state: ReplicaState,
     pub(crate) ready: bool,
     pub(crate) awaits_peers: bool,
+    pub(crate) role: Option<MemberRole>,
     #[serde(rename = "container", deserialize_with = "is_unhealthy")]
     pub(crate) fails_check: bool,
 }
@@ -62,7 +63,8 @@ pub(crate) struct Spec {
     pub(crate) keep_container: bool,
     pub(crate) hostname: String,
     network_mode: String,
-    replicas: Option<u32>,
+    pub(crate) replicas: Option<u32>,
+    pub(crate) members: Option<Members>,
     placement: Option<Placement>,
     pub(crate) dns: Vec<String>,
     links: Vec<String>,
@@ -73,6 +75,13 @@ pub(crate) struct Spec {
     pub(crate) endpoint: String,
     /// The driver, for network objects.
     pub(crate) driver: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Members {
+    pub(crate) set: String,
+    pub(crate) primary: Option<serde::de::IgnoredAny>,
 }
 
 #[derive(Default, Deserialize)]

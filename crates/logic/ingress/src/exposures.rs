@@ -37,6 +37,7 @@ pub(crate) struct ExposedReplica {
     pub(crate) serving: Addresses,
     pub(crate) has_ipv6: bool,
     pub(crate) is_unhealthy: bool,
+    pub(crate) role: Option<smr_model::MemberRole>,
     pub(crate) ports: ContainerPorts,
     /// The ports and routes of its release; `None` if its node is of an older version.
     pub(crate) exposure: Option<Exposure>,
@@ -100,6 +101,7 @@ struct StoredStatus {
     serving_v6: Addresses,
     ready: bool,
     container: ContainerFacts,
+    role: Option<smr_model::MemberRole>,
     ports: Vec<PortMapping>,
     route_ports: BTreeMap<String, u16>,
     exposure: Option<Exposure>,
@@ -302,6 +304,7 @@ fn parse_replica(kv: &KeyValue) -> Option<ExposedReplica> {
         serving: status.serving,
         has_ipv6,
         is_unhealthy: status.ready && status.container.is_unhealthy(),
+        role: status.role,
         ports,
         exposure: status.exposure,
     })

@@ -129,6 +129,7 @@ impl Planner {
                 local_address_v6,
                 has_ipv6: local_address_v6.is_some(),
                 is_unhealthy: local.endpoints.is_unhealthy(key),
+                role: local.endpoints.roles.get(key).copied(),
                 ..ReadyReplica::new(key, self.node, serving.clone(), ports)
             };
             ready.push((replica, exposed.exposure.as_ref()));
@@ -150,12 +151,13 @@ impl Planner {
             let replica = ReadyReplica {
                 has_ipv6: stored.has_ipv6,
                 is_unhealthy: stored.is_unhealthy,
+                role: stored.role,
                 ..replica
             };
             ready.push((replica, stored.exposure.as_ref()));
         }
         ready.sort_by(|(one, _), (other, _)| one.cmp(other));
-        ready
+        without_followers(ready)
     }
 
     /// Other nodes learn late that a local replica is no longer ready, and send clients until then.
@@ -310,6 +312,21 @@ impl<'a> PortOwners<'a> {
             _ => publishers.iter().copied().find(runs_on_node).or(publishers.first().copied()),
         }
     }
+}
+
+/// Leaves only the primary of each object that has one. `ready` is sorted by key.
+fn without_followers(ready: Vec<Reported<'_>>) -> Vec<Reported<'_>> {
+    if ready.iter().all(|(replica, _)| replica.role.is_none()) {
+        return ready;
+    }
+    let objects =
+        ready.chunk_by(|(one, _), (other, _)| object_of(&one.key) == object_of(&other.key));
+    let kept = objects.flat_map(|replicas| {
+        let mut replicas = replicas.to_vec();
+        smr_model::keep_primary(&mut replicas, |(replica, _)| replica.role);
+        replicas
+    });
+    kept.collect()
 }
 
 /// Drops the replicas on unreachable nodes, unless there are no others: a node that is restarting

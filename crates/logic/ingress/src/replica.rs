@@ -64,6 +64,8 @@ pub(crate) struct ReadyReplica {
     pub(crate) has_ipv6: bool,
     /// Whether its health check has failed since it became ready.
     pub(crate) is_unhealthy: bool,
+    /// Its role, if it is a member with a `primary` check.
+    pub(crate) role: Option<smr_model::MemberRole>,
 }
 
 impl ReadyReplica {
@@ -85,6 +87,7 @@ impl ReadyReplica {
             local_address_v6: None,
             has_ipv6: false,
             is_unhealthy: false,
+            role: None,
         }
     }
 

@@ -13,6 +13,7 @@
 
 mod change;
 mod key;
+mod members;
 mod row;
 mod rules;
 mod table;
@@ -23,6 +24,7 @@ mod values;
 
 pub use change::{Change, list_together};
 pub use key::{AsKey, Group, ImageName, Key, OfService, Padded, Service, Text, service_of};
+pub use members::no_member_stopped_since;
 pub use row::{DecodeError, Row, decode, encode, unreadable_rows};
 pub use rules::{Layout, Rules, WorkerView, Writer};
 pub use table::{Raw, RowKey, Span, Table, spanning};

@@ -6,6 +6,7 @@ mod failover;
 mod identity;
 mod joining;
 mod local_evidence;
+mod members;
 mod moves;
 mod project_backups;
 mod project_parts;
@@ -26,6 +27,7 @@ use smr_model::{JobKey, Kind, ObjectKey, ReplicaKey, Spec};
 
 pub use self::{
     local_evidence::{Decision, LocalEvidence, StartedContainer},
+    members::StopTime,
     moves::CheckedMove,
     project_restores::ProjectRestoreRequest,
     recovery::DataReport,

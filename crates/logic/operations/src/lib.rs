@@ -27,7 +27,7 @@ mod tests;
 pub use crate::{
     cluster::{
         CheckedMove, DataReport, Decision, Duty, LocalEvidence, ProjectRestoreRequest,
-        SnapshotRequest, StartedContainer,
+        SnapshotRequest, StartedContainer, StopTime,
     },
     failure::{Failure, Quote},
     machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},

@@ -154,6 +154,11 @@ impl AssignmentBatch {
         self.writes_for(&object.group, &object.name).require(compare);
     }
 
+    /// Makes an object's writes conditional on a compare.
+    pub(crate) fn guard(&mut self, object: &ServiceKey, compare: Compare) {
+        self.writes_for(&object.group, &object.name).require(compare);
+    }
+
     /// Adds an event to commit with an object's writes.
     pub fn event(&mut self, group: &str, name: &str, event: Event) {
         self.writes_for(group, name).events.push(event);

@@ -21,6 +21,7 @@ use smr_state::{KeyValue, Revision};
 
 use crate::{
     AppliedObject, NODE_PREFIXES, Nodes, VolumeDirectory,
+    members::MemberTurns,
     nodes::Changed,
     object::{CurrentGeneration, DesiredState, Object, ObservedStatus, PreviousGeneration},
     port_conflicts::PortConflicts,
@@ -50,8 +51,9 @@ pub struct Controller {
     pub(crate) nodes: Arc<Nodes>,
     pub(crate) objects: BTreeMap<ServiceKey, Object>,
     pub(crate) scheduler: Scheduler,
-    /// Replicas with a restart token.
-    pub(crate) restarts: BTreeSet<ReplicaKey>,
+    /// The last restart request of each replica that has one.
+    pub(crate) restarts: BTreeMap<ReplicaKey, String>,
+    pub(crate) member_turns: MemberTurns,
     /// The volumes in each copy, by its first replica and its node.
     pub(crate) copies: BTreeMap<(ReplicaKey, u64), BTreeSet<String>>,
     /// Objects that need a new decision.
@@ -116,7 +118,8 @@ impl Controller {
             nodes: Arc::default(),
             objects: BTreeMap::new(),
             scheduler: Scheduler::new(),
-            restarts: BTreeSet::new(),
+            restarts: BTreeMap::new(),
+            member_turns: MemberTurns::default(),
             copies: BTreeMap::new(),
             dirty: BTreeMap::new(),
             needs_history: BTreeSet::new(),
@@ -193,6 +196,7 @@ impl Controller {
     pub fn apply(&mut self, key: &str, kv: Option<&KeyValue>, now: Timestamp) -> bool {
         let revision = kv.map_or(0, |kv| kv.mod_revision);
         self.advance_to(revision);
+        self.member_turns.note_change();
         if let Some((id, row)) = STATUSES.row(key, kv) {
             self.note_change(&id.0.group, &id.0.name);
             self.apply_status(id, row, now);
@@ -228,7 +232,9 @@ impl Controller {
             self.apply_replica_files(&replica, row);
         } else if let Some(replica) = RESTARTS.parse(key) {
             match kv {
-                Some(_) => drop(self.restarts.insert(replica)),
+                Some(kv) => {
+                    drop(self.restarts.insert(replica, String::from_utf8_lossy(&kv.value).into()))
+                }
                 None => drop(self.restarts.remove(&replica)),
             }
         } else if NODE_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
@@ -320,6 +326,7 @@ impl Controller {
             || !self.dirty.is_empty()
             || !self.unjudged.is_empty()
             || !self.dirty_releases.is_empty()
+            || self.member_turns.may_have_changed()
     }
 
     /// Returns the next timer deadline.
@@ -328,6 +335,7 @@ impl Controller {
         let others = others.chain(self.start_failures.wake_at());
         let others = others.chain(self.searching.values().copied().flatten());
         let others = others.chain(self.monitored.values().copied());
+        let others = others.chain(self.member_turns.wake_at());
         self.rollout_wakeups.values().copied().chain(others).min()
     }
 

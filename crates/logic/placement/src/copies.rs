@@ -10,6 +10,7 @@ use crate::{Controller, controller::Scope};
 
 impl Controller {
     pub(crate) fn apply_copy(&mut self, key: (ReplicaKey, u64), row: Row<VolumeCopy>) {
+        self.member_turns.note_copy(&key, &row);
         let sources = match row {
             Row::Present(copy) => Some(copy.set.sources().map(str::to_owned).collect()),
             // Keep the last known value.

@@ -72,6 +72,8 @@ impl Controller {
             self.dirty.insert(object, Scope::Placement);
         }
         let nodes_changed = std::mem::take(&mut self.nodes_changed);
+        let waiting = self.member_turns.begin_decision(now);
+        self.dirty.extend(waiting.into_iter().map(|object| (object, Scope::Placement)));
 
         // Gates depend on verdicts, and rollouts on gates.
         let mut unjudged = std::mem::take(&mut self.unjudged);
@@ -138,7 +140,8 @@ impl Controller {
             smr_wire::Rebalance::Continuous => None,
             _ => Some(self.new_nodes.clone()),
         };
-        let moves = self.scheduler.rebalance(targets.as_ref(), 1);
+        let fixed = self.incomplete_sets(now);
+        let moves = self.scheduler.rebalance_without(targets.as_ref(), 1, &fixed);
         if moves.is_empty() {
             self.new_nodes.clear();
         }
@@ -165,7 +168,7 @@ impl Controller {
             let replica = ReplicaKey::new(&name.group, &name.name, *index);
             batch.delete(&replica, *revision);
             object.written.insert(*index, None);
-            if self.restarts.contains(&replica) {
+            if self.restarts.contains_key(&replica) {
                 batch.delete_restart(&replica);
             }
         }
@@ -188,6 +191,7 @@ impl Controller {
         let jobs = self.watch_jobs(name).max(self.gate_state_of(name).into());
         let (mut step, new) = self.plan_rollout(name, &jobs, now);
         let volumes = self.locate_gained_volumes(name, &mut step.assign, now);
+        self.note_member_rollout(name, &step, now, batch);
         let Some(object) = self.objects.get_mut(name) else { return Generations::default() };
         let Some(current) = object.current() else { return Generations::default() };
         if let Some(wake) = step.wake_at {
@@ -286,7 +290,7 @@ impl Controller {
                 changed: is_current
                     && assignment.generation != generation
                     && !object.has_equal_definition(assignment.generation),
-                misplaced: assignment.is_misplaced(),
+                misplaced: assignment.is_misplaced() || crate::members::is_kept(assignment),
                 old_request: idle_request.or(old_request).map(Box::new),
                 data_on,
                 blocked_reason,
@@ -495,6 +499,7 @@ impl Controller {
         let Some(object) = self.objects.get(name) else { return Default::default() };
         let Some(current) = object.current() else { return Default::default() };
 
+        let turns = self.rollout_turns(name, now);
         let assignments = object.assignments.iter().filter(|(index, (assignment, _))| {
             assignment.uid == current.uid && current.wants(**index)
         });
@@ -508,6 +513,7 @@ impl Controller {
                 cannot_start: assignment.node.is_some_and(|it| object.cannot_start(*index, it)),
                 is_stateless: !object.locations.contains_key(index),
                 reachable,
+                turn: turns.get(index).cloned(),
                 available_since: assignment.node.map_or(self.loaded_at, |node| {
                     self.nodes.available_since(node).max(self.loaded_at)
                 }),
@@ -549,6 +555,7 @@ impl Controller {
         now: Timestamp,
         batch: &mut AssignmentBatch,
     ) {
+        self.keep_needed_members(name, now, batch);
         let Some(object) = self.objects.get_mut(name) else { return };
         let DesiredState::Present(current) = &object.desired else { return };
         let (uid, revision) = (current.uid.clone(), current.revision);
@@ -568,7 +575,7 @@ impl Controller {
                 batch.delete(&replica, stored_at);
                 object.written.insert(index, None);
                 writes += 1;
-                if self.restarts.contains(&replica) {
+                if self.restarts.contains_key(&replica) {
                     batch.delete_restart(&replica);
                 }
                 continue;

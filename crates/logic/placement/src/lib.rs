@@ -26,6 +26,7 @@ mod drain;
 mod first_start;
 mod garbage;
 mod images;
+mod members;
 mod membership;
 mod nodes;
 mod object;

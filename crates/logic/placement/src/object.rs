@@ -7,9 +7,9 @@ use std::{
 
 use jiff::Timestamp;
 use smr_model::{
-    Assignment, Definition, GenerationStatus, GoDuration, Reason, ReasonCode, ReplicaState,
-    ReplicaStatus, ReplicaVolumes, Rollout, Spec, StoppedReplicas, VolumeSearch,
-    is_in_place_change,
+    Assignment, DataLayout, Definition, GenerationStatus, GoDuration, MemberReport, MemberRole,
+    Reason, ReasonCode, ReplicaState, ReplicaStatus, ReplicaVolumes, Rollout, Spec,
+    StoppedReplicas, VolumeSearch, is_in_place_change,
     spec::{ContainersSpec, FailureAction, Probe, UpdatePolicy},
 };
 use smr_reconcile::{data_on, has_named_volumes, shares_volumes};
@@ -92,6 +92,8 @@ pub(crate) struct Object {
     pub(crate) is_draining: bool,
     /// Whether the release of its project holds the current generation back.
     pub(crate) is_held: bool,
+    /// The member that its rollout waits for, as a message.
+    pub(crate) member_wait: Option<String>,
     pub(crate) stops: StoppedReplicas,
     /// The latest verdict on the current generation, and the one that is stored.
     pub(crate) verdict: GenerationStatus,
@@ -135,6 +137,7 @@ pub(crate) struct CurrentGeneration {
     pub(crate) is_pinned: bool,
     /// Whether it has named volumes, which are searched for before their first use.
     pub(crate) has_named_volumes: bool,
+    pub(crate) layout: DataLayout,
 }
 
 /// The parts of a previous definition that placement needs.
@@ -155,6 +158,8 @@ pub(crate) struct PreviousGeneration {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ObservedStatus {
     pub(crate) rollout: RolloutReplicaStatus,
+    pub(crate) member: MemberReport,
+    pub(crate) is_primary: bool,
     /// When it entered its state, by the clock of its node.
     entered: Timestamp,
     pub(crate) has_container: bool,
@@ -443,6 +448,7 @@ impl CurrentGeneration {
             replicas: (!spec.is_global()).then(|| spec.replica_count()),
             is_pinned,
             has_named_volumes: has_named_volumes(&object.definition),
+            layout: DataLayout::new(spec),
             uid: object.uid,
             generation: object.generation,
             revision: object.revision,
@@ -524,6 +530,8 @@ impl ObservedStatus {
         let refusal = status.reason.as_ref().filter(|reason| is_refusal(state, reason));
         Self {
             rollout,
+            member: MemberReport { since, ..status.into() },
+            is_primary: status.role.is_some_and(MemberRole::is_primary),
             entered: status.since,
             has_container,
             is_idle,

@@ -109,6 +109,21 @@ pub(crate) struct RolloutReplica {
     pub(crate) is_stateless: bool,
     /// Its status on that node.
     pub(crate) status: Option<RolloutReplicaStatus>,
+    /// When it may be replaced, if it is a member or looks like one.
+    pub(crate) turn: Option<Turn>,
+}
+
+/// When a member may be replaced, as far as the rest of its set is concerned.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Turn {
+    /// At any time, because it does not work.
+    Any,
+    /// Now, if no other one is.
+    Next,
+    /// The same, but after all others of its object: it is the primary, and would otherwise hand over twice.
+    Last,
+    /// Not now, for this reason.
+    Later(String),
 }
 
 impl RolloutReplica {
@@ -153,6 +168,10 @@ pub(crate) struct RolloutStep {
     pub(crate) assign: BTreeMap<u32, u64>,
     /// When to evaluate again even if nothing else changes.
     pub(crate) wake_at: Option<Timestamp>,
+    /// The members that it replaces now.
+    pub(crate) stopped_members: Vec<u32>,
+    /// Why no member can be replaced now, if one could otherwise.
+    pub(crate) member_wait: Option<String>,
 }
 
 /// Returns the next step of a rollout. The step is empty if no replica is outdated and no rollout
@@ -198,6 +217,10 @@ pub(crate) fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
         )
     {
         pass.advance();
+        let has_members = input.replicas.values().any(|it| it.turn.is_some());
+        if has_members && pass.record.state == RolloutState::Updating {
+            pass.record.message = pass.step.member_wait.clone().unwrap_or_default();
+        }
     }
     pass.return_displaced();
     pass.adopt_restored();
@@ -503,7 +526,10 @@ impl RolloutPass<'_> {
         let is_serving = |index: &u32| {
             let replica = &self.input.replicas[index];
             let status = self.input.status(replica, replica.generation);
-            replica.reachable && status.is_some_and(|status| status.ready)
+            match self.turn(*index) {
+                Some(turn) => *turn != Turn::Any,
+                None => replica.reachable && status.is_some_and(|status| status.ready),
+            }
         };
         let (ready, unready): (Vec<u32>, Vec<u32>) = outdated.into_iter().partition(is_serving);
 
@@ -555,9 +581,34 @@ impl RolloutPass<'_> {
             return;
         }
 
+        let ready = if slots.min(budget) > 0 { self.in_turn(ready) } else { Vec::new() };
         for index in ready.into_iter().take(slots.min(budget)) {
             self.change(index, target);
         }
+    }
+
+    /// Returns a member's turn, unless the user wants the members replaced regardless.
+    fn turn(&self, index: u32) -> Option<&Turn> {
+        let is_together = self.input.policy.parallelism == Some(0);
+        self.input.replicas[&index].turn.as_ref().filter(|_| !is_together && !self.record.forced)
+    }
+
+    /// Of the `outdated` replicas that work, returns those that may be replaced now: at most one member.
+    fn in_turn(&mut self, outdated: Vec<u32>) -> Vec<u32> {
+        let turns: Vec<_> = outdated.iter().filter_map(|it| Some((*it, self.turn(*it)?))).collect();
+        if turns.is_empty() {
+            return outdated;
+        }
+
+        let next = turns.iter().find(|(_, turn)| **turn == Turn::Next);
+        let wait = turns.iter().find_map(|(_, turn)| match turn {
+            Turn::Later(why) => Some(why.clone()),
+            Turn::Any | Turn::Next | Turn::Last => None,
+        });
+        let next = next.or(turns.first().filter(|_| wait.is_none())).map(|(index, _)| *index);
+
+        self.step.member_wait = wait.filter(|_| next.is_none());
+        next.into_iter().collect()
     }
 
     fn may_finish(&self) -> bool {
@@ -578,6 +629,7 @@ impl RolloutPass<'_> {
 
     fn change(&mut self, index: u32, target: u64) {
         self.step.assign.insert(index, target);
+        self.step.stopped_members.extend(self.input.replicas[&index].turn.as_ref().map(|_| index));
         self.record.changed.insert(index, self.now);
         self.wake(Some(after(self.now, self.input.ready_within)));
     }

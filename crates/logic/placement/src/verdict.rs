@@ -125,7 +125,10 @@ impl Controller {
             (Replicas::Starting, _) if self.is_succeeding(name) => {
                 return Some(self.judge_succession(name, object, current, now));
             }
-            (Replicas::Starting, _) => ReleaseState::Progressing.into(),
+            (Replicas::Starting, _) => ReleaseStatus::new(
+                ReleaseState::Progressing,
+                object.member_wait.as_deref().unwrap_or_default(),
+            ),
         };
         Some((status, None))
     }

@@ -468,7 +468,8 @@ impl VolumeDirectory {
 /// Returns whether replicas that a strategy places on different nodes each get their own volume of
 /// this name.
 fn is_per_node(spec: &ContainersSpec, volume: &NamedVolume) -> bool {
-    let is_spread = spec.placement.is_some() && spec.replica_count() > 1;
+    let is_spread =
+        (spec.placement.is_some() || spec.members.is_some()) && spec.replica_count() > 1;
     is_spread && !volume.is_shared && !volume.is_per_replica
 }
 

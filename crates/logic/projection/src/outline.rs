@@ -20,6 +20,7 @@ const SPEC_FIELDS: &[&str] = &[
     "engineName",
     "hostname",
     "keepContainer",
+    "members",
     "network_mode",
     "networks",
     "placement",
@@ -45,6 +46,7 @@ const STATUS_FIELDS: &[&str] = &[
     "openRoutes",
     "ports",
     "ready",
+    "role",
     "routePorts",
     "serving",
     "servingV6",
@@ -64,6 +66,7 @@ pub(crate) fn for_others(kv: &KeyValue) -> Arc<Row> {
             keep(record, "/definition/meta/annotations", &[DOCKER_ID]);
             keep(record, "/definition/spec", SPEC_FIELDS);
             keep(record, "/definition/spec/placement", &["strategy"]);
+            keep(record, "/definition/spec/members/primary", &[]);
             record["outline"] = true.into();
         })
     } else if STATUSES.contains(&kv.key) {

@@ -117,13 +117,15 @@ pub fn handover(
 }
 
 /// Returns the order in which a replica moves between nodes. Unless the definition sets one, it is
-/// `start-first`, or `stop-first` for a replica that writes to a volume or runs to completion.
+/// `start-first`, or `stop-first` for a member, or a replica that writes to a volume or runs to completion.
 pub fn handover_order(spec: &ContainersSpec) -> UpdateOrder {
     match explicit_order(spec) {
         // There is only one container with its name or its files.
         _ if spec.keep_container || !spec.engine_name.is_empty() => UpdateOrder::StopFirst,
         _ if spec.engine.has_exclusive_address() => UpdateOrder::StopFirst,
         Some(order) => order,
+        // Its peers would see two of one member.
+        None if spec.members.is_some() => UpdateOrder::StopFirst,
         None if writes_to_volume(spec) || spec.restart != RestartPolicy::Always => {
             UpdateOrder::StopFirst
         }

@@ -114,7 +114,7 @@ fn starved_check_note(definition: &Definition) -> Option<String> {
 fn one_node_note(definition: &Definition) -> Option<String> {
     let Spec::Containers(spec, _) = &definition.spec else { return None };
     let is_published = Exposure::from_spec(spec).is_some();
-    let is_placed = spec.spread.is_some() || spec.placement.is_some();
+    let is_placed = spec.spread.is_some() || spec.placement.is_some() || spec.spreads_members();
     let shares_volume = spec.volumes.iter().any(|it| it.shared);
     (is_published && !is_placed && !shares_volume && spec.replica_count() > 1).then(|| {
         format!(
@@ -201,7 +201,8 @@ fn expecting_failover(definition: &Definition) -> Option<&ContainersSpec> {
     let Spec::Containers(spec, _) = &definition.spec else { return None };
     let runs_once =
         spec.remove_when_done || (spec.restart == RestartPolicy::Never && !spec.keep_container);
-    (may_fail_over(spec) && !runs_once).then_some(spec)
+    // The other members take the place of one whose node fails.
+    (may_fail_over(spec) && !runs_once && spec.members.is_none()).then_some(spec)
 }
 
 fn verdicts(definition: &Definition, known: &DeployFacts<'_>) -> Vec<Verdict> {

@@ -104,6 +104,10 @@ pub struct Rendered {
     pub min_uptime: Duration,
     /// Liveness probes.
     pub liveness: Vec<Probe>,
+    /// The name of its set of members, if it is one.
+    pub member_set: String,
+    /// The probe that only the primary of its members passes.
+    pub primary: Option<Probe>,
     /// Restart policy of the main container.
     pub restart: RestartPolicy,
     /// How often the restart policy restarts it; unlimited if `None`.
@@ -138,6 +142,8 @@ const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 const DEFAULT_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const DEFAULT_PROBE_FAILURES: u32 = 3;
+const DEFAULT_PRIMARY_INTERVAL: Duration = Duration::from_secs(1);
+const DEFAULT_PRIMARY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Field path of the init container in a definition.
 const INIT_PATH: &str = "initContainer";
 /// Default mode of a file copied into a container.
@@ -250,6 +256,8 @@ fn rendered(
         init_pull: init.map(|i| i.pull_policy).unwrap_or_default(),
         readiness,
         liveness,
+        member_set: spec.member_set(&key.name).unwrap_or_default().to_owned(),
+        primary: spec.primary_check().map(|probe| primary_probe(probe, scope)).transpose()?,
         restart: spec.restart,
         restart_attempts: spec.restart_attempts,
         restart_window: spec.restart_window.map(|it| it.0),
@@ -605,6 +613,14 @@ fn registry_auth(scope: &Scope<'_>, at: &str, text: &str) -> Result<Option<Regis
             Err(Reason::new(ReasonCode::InvalidRegistryAuth, message))
         }
     }
+}
+
+fn primary_probe(probe: &spec::Probe, scope: &Scope<'_>) -> Result<Probe, Reason> {
+    Ok(Probe {
+        interval: probe.interval.map_or(DEFAULT_PRIMARY_INTERVAL, |it| it.0),
+        timeout: probe.timeout.map_or(DEFAULT_PRIMARY_TIMEOUT, |it| it.0),
+        ..rendered_probe("spec.members.primary", probe, scope)?
+    })
 }
 
 fn rendered_probe(field: &str, probe: &spec::Probe, scope: &Scope<'_>) -> Result<Probe, Reason> {

@@ -54,6 +54,14 @@ pub enum Command {
         /// All its secrets, with the current contents.
         secrets: Vec<SecretFile>,
     },
+    /// Repeat this check for a replica, instead of any earlier one, and pass each change of its result
+    /// to [`primary_checked`](crate::Controller::primary_checked).
+    CheckPrimary {
+        /// The replica.
+        key: ReplicaKey,
+        /// `None` ends the checks.
+        check: Option<crate::PrimaryCheck>,
+    },
     /// Set up the routes in a container that another client started or connected to a network.
     InstallRoutes(String),
     /// Invalidate a container's cached routes because its networks changed.
@@ -121,7 +129,7 @@ fn free_texts(status: &mut ReplicaStatus) -> Vec<&mut String> {
         generation: _, spec_hash: _, image: _, image_digest: _, image_state: _, container_id: _,
         engine_state: _, exit_code: _, restarts: _, quick_deaths: _, interrupted: _, started_at: _,
         retry_at: _, restart_token: _, restart_attempts: _, ports: _, route_ports: _, exposure: _,
-        docker_name: _, open_routes: _, serving_state: _,
+        docker_name: _, open_routes: _, serving_state: _, role: _, member_set: _,
         superseded_container_id: _, dependencies: _, addresses: _, serving: _, serving_v6: _,
     } = status;
     let mut texts: Vec<&mut String> = warnings.iter_mut().collect();

@@ -486,6 +486,7 @@ impl<R: Records> Controller<R> {
             entry.changed_at = self.change_counter;
         }
         entry.update_serving();
+        self.commands.extend(entry.update_role(key, now));
         entry.update_image();
         if entry.published_addresses != entry.addresses {
             entry.published_addresses.clone_from(&entry.addresses);
@@ -518,8 +519,12 @@ impl<R: Records> Controller<R> {
     fn remove(&mut self, key: &ReplicaKey) {
         self.removed_at = self.change_counter;
         self.state.followers.remove(key);
-        if let Some(at) = self.state.entries.remove(key).and_then(|entry| entry.wake_at) {
+        let Some(entry) = self.state.entries.remove(key) else { return };
+        if let Some(at) = entry.wake_at {
             self.wakeups.remove(&(at, key.clone()));
+        }
+        if entry.primary_check.is_some() {
+            self.commands.push(Command::CheckPrimary { key: key.clone(), check: None });
         }
     }
 

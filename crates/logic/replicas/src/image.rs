@@ -124,6 +124,8 @@ mod tests {
             is_scheduled: false,
             is_skipped: false,
             min_uptime: std::time::Duration::ZERO,
+            member_set: String::new(),
+            primary: None,
             stop_timeout: std::time::Duration::ZERO,
             ports: Vec::new(),
             route_ports: std::collections::BTreeMap::new(),

@@ -49,6 +49,8 @@ pub(crate) struct ReplicaEntry {
     pub(crate) claimed_from: smr_model::ReplicaVolumes,
     pub(crate) seed_sync: SeedSync,
     pub(crate) secret_rewrite: SecretRewrite,
+    /// The check that the driver repeats for it.
+    pub(crate) primary_check: Option<crate::PrimaryCheck>,
 }
 
 pub(crate) struct Rendering {
@@ -120,6 +122,7 @@ impl ReplicaEntry {
             claimed_from: smr_model::ReplicaVolumes::default(),
             seed_sync: SeedSync::default(),
             secret_rewrite: SecretRewrite::default(),
+            primary_check: None,
         }
     }
 

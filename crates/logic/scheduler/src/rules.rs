@@ -149,7 +149,7 @@ const MAX_SPREAD_LEVELS: usize = 4;
 pub fn runs_where_applied(spec: &ContainersSpec) -> bool {
     match &spec.spread {
         Some(spread) => spread.spread == SpreadKind::Specific && spread.agents.is_empty(),
-        None => spec.placement.is_none(),
+        None => spec.placement.is_none() && !spec.spreads_members(),
     }
 }
 
@@ -201,6 +201,7 @@ impl Rules {
                 Mode::Specific(agents)
             }
             (None, Some(placement)) => Mode::Ranked(placement.strategy.unwrap_or_default()),
+            (None, None) if spec.spreads_members() => Mode::Ranked(Strategy::Spread),
             _ => Mode::Home,
         };
         let tests = placement.constraints.iter().map(|text| match text.parse::<Constraint>() {
@@ -233,7 +234,8 @@ impl Rules {
                 .filter_map(|text| Attribute::parse(text).ok())
                 .take(MAX_SPREAD_LEVELS)
                 .collect(),
-            max_per_node: placement.max_per_node.filter(|limit| *limit > 0),
+            max_per_node: (spec.has_one_member_per_node().then_some(1))
+                .or(placement.max_per_node.filter(|limit| *limit > 0)),
             replaces: placement.replaces.clone(),
             reschedule: spec.reschedule,
             keeps_container: spec.keep_container,

@@ -6,6 +6,7 @@ mod failing_nodes;
 mod gathering;
 mod image_platforms;
 mod load_index;
+mod members;
 mod next_command;
 mod nodes;
 mod rebalance;

@@ -38,6 +38,8 @@ pub struct Workload {
     pub(crate) networks: Vec<String>,
     /// Set for a service of a Compose project, by [`in_project`](Self::in_project).
     pub(crate) layout: Option<Arc<DataLayout>>,
+    /// The set of members that its replicas belong to, within its group.
+    pub(crate) member_set: Option<String>,
     pub(crate) rules: Arc<Rules>,
 }
 
@@ -110,9 +112,11 @@ impl Workload {
             // Definitions cannot have this label, so affinities can use it to match container names.
             all.insert("smr.engineName".to_owned(), spec.engine_name.clone());
         }
+        let name = name.into();
         Self {
+            member_set: spec.member_set(&name).map(str::to_owned),
             group: group.into(),
-            name: name.into(),
+            name,
             labels: all,
             home,
             blocked: BTreeSet::new(),

@@ -138,6 +138,7 @@ impl<'a> Conversion<'a> {
         this.read_container()?;
         this.read_policies();
         this.read_networks();
+        this.read_members();
         this.read_ports();
         this.read_routes();
         this.read_schedules();
@@ -172,13 +173,24 @@ impl<'a> Conversion<'a> {
         }
     }
 
-    /// Reads the schedules in the labels of the containers and, with precedence, of the service.
-    fn read_schedules(&mut self) {
+    /// Returns the labels of the containers and then, with precedence, those of the service.
+    fn all_labels(&self) -> impl Iterator<Item = (&str, &str)> {
         let labels = [&self.task()["ContainerSpec"]["Labels"], &self.request["Labels"]];
         let labels = labels.into_iter().filter_map(Value::as_object).flatten();
-        match smr_jobs::schedules_in_labels(
-            labels.filter_map(|(name, it)| Some((name.as_str(), it.as_str()?))),
-        ) {
+        labels.filter_map(|(name, it)| Some((name.as_str(), it.as_str()?)))
+    }
+
+    fn read_members(&mut self) {
+        let members = smr_model::members_in_labels(self.all_labels());
+        match members {
+            Ok(members) => self.spec.members = members,
+            Err(message) => self.refuse(message),
+        }
+    }
+
+    fn read_schedules(&mut self) {
+        let schedules = smr_jobs::schedules_in_labels(self.all_labels());
+        match schedules {
             Ok(found) => {
                 (self.spec.schedule, self.spec.jobs) = (found.schedule, found.jobs);
                 (self.spec.backup, self.spec.standby) = (found.backup, found.standby);

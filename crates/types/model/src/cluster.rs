@@ -221,6 +221,9 @@ pub struct NodeSettings {
     /// then nothing is stopped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub moves_to_standbys: bool,
+    /// With `drain`: members leave or stop although others of their set are not ready.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub forces_members: bool,
     /// Whether a restricted worker has drained itself. It may undo only such a drain.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drained_itself: bool,
@@ -350,6 +353,9 @@ pub struct Rollout {
     /// Whether the canary was promoted, so that the rollout continues to all replicas.
     #[serde(default)]
     pub promoted: bool,
+    /// Whether a user has let it replace members while others are not ready.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forced: bool,
     /// Indexes of the replicas updated so far, with the time of each update.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(with = "BTreeMap<u32, String>")]

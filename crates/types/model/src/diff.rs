@@ -63,7 +63,7 @@ pub fn diff(old: &Definition, new: &Definition) -> Vec<Change> {
 }
 
 /// Returns whether only the replica count changed, or how clients reach the replicas: the endpoint
-/// mode, routes and the publishing of ingress ports. Annotations and what is movable or shared may
+/// mode, routes and the publishing of ingress ports. Annotations, `members` and what is movable or shared may
 /// change too. The remaining replicas then need no update.
 pub fn is_scale_only(old: &Definition, new: &Definition) -> bool {
     let scale = |definition: &Definition| {
@@ -87,7 +87,8 @@ pub fn is_scale_only(old: &Definition, new: &Definition) -> bool {
                 let marks: Vec<_> = marks.collect();
                 let label = spec.labels.remove(crate::MOVABLE_LABEL);
                 let movable = (std::mem::take(&mut spec.movable), label, marks);
-                Some(((outside, annotations, movable), definition))
+                let members = spec.members.take();
+                Some(((outside, annotations, movable, members), definition))
             }
             _ => None,
         }

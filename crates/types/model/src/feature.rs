@@ -68,6 +68,7 @@ fn new_container_fields(spec: &ContainersSpec) -> Vec<String> {
         ("volumesFrom", !spec.volumes_from.is_empty()),
         ("standby.together", spec.standby.as_ref().is_some_and(|it| it.together)),
         ("postStart", !spec.post_start.is_empty()),
+        ("members", spec.members.is_some()),
         ("preStop", !spec.pre_stop.is_empty()),
         ("healthcheck", spec.healthcheck.as_ref().is_some_and(|it| it.inherits_command())),
         ("networkOptions", spec.engine.networks_with_fixed_address().next().is_some()),

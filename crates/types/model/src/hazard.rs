@@ -335,13 +335,11 @@ impl Hazards {
     }
 
     fn check_probes(&mut self, spec: &ContainersSpec) {
-        for (field, probes) in [("readiness", &spec.readiness), ("liveness", &spec.liveness)] {
-            let has_both =
-                probes.iter().position(|it| !it.command.is_empty() && !it.url.is_empty());
-            if let Some(index) = has_both {
+        for (field, probe) in spec.probes() {
+            if !probe.command.is_empty() && !probe.url.is_empty() {
                 self.add(
                     Cause::UrlBesideCommand,
-                    format!("spec.{field}[{index}]"),
+                    format!("spec.{field}"),
                     "`url` is never checked when `command` is set",
                     "make them two checks, or remove one",
                 );
@@ -450,15 +448,13 @@ impl ContainersSpec {
             .placement
             .as_ref()
             .is_some_and(|it| it.strategy == Some(Strategy::Global) || it.max_per_node == Some(1));
-        let is_per_replica = [&volume.name, &volume.host_path, &volume.subdirectory]
-            .iter()
-            .any(|text| text.contains("(("));
 
         matches!(volume.kind, VolumeType::Volume | VolumeType::Bind)
             && !volume.read_only
             && self.replica_count() > 1
             && !is_one_per_node
-            && !is_per_replica
+            && !self.has_one_member_per_node()
+            && !volume.is_per_replica()
     }
 }
 

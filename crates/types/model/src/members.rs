@@ -1,7 +1,16 @@
-//! Which services look like members of one cluster, such as etcd's. Those must not fail together.
+//! The members of one cluster, such as etcd's, and the services that look like them. Those must not fail together.
+
+mod labels;
+mod role;
+mod turn;
 
 use std::collections::BTreeSet;
 
+pub use self::{
+    labels::{MEMBERS_LABEL, members_in_labels},
+    role::{MemberRole, keep_primary},
+    turn::{ClusterMember, MemberFacts, MemberReport, MemberState, StopCause, may_stop},
+};
 use crate::spec::{ContainersSpec, VolumeType};
 
 /// The image of a service, and where it keeps its named volumes.
@@ -22,6 +31,7 @@ impl DataLayout {
         let mut layout = Self { image: spec.image.clone(), ..Self::default() };
         let has_replicas = spec.is_global() || spec.replica_count() > 1;
         let is_spread = spec.placement.is_some() || spec.spread.is_some();
+        layout.has_separate_volumes = spec.members.is_some();
 
         for volume in spec.volumes.iter().filter(|it| it.kind == VolumeType::Volume) {
             layout.mounted.insert(volume.name.clone());
@@ -36,7 +46,12 @@ impl DataLayout {
         layout
     }
 
-    /// Returns whether the replicas of the service look like members: each has a volume of its own.
+    /// Returns whether the service writes to a named volume that pins it.
+    pub fn has_data(&self) -> bool {
+        !self.written.is_empty()
+    }
+
+    /// Returns whether the replicas of the service are members, or look like them: each has a volume of its own.
     pub fn has_separate_volumes(&self) -> bool {
         self.has_separate_volumes
     }

@@ -35,6 +35,7 @@ const LABEL: &str = "io.smr.";
 const OWN_NAMES: &[OwnName] = &[
     ("x-backup", &[Service, TopLevel]),
     ("x-jobs", &[Service]),
+    ("x-members", &[Service]),
     ("x-routes", &[Service]),
     ("x-schedule", &[Service]),
     ("x-smr", &[Service, Network, File]),
@@ -45,6 +46,7 @@ const OWN_NAMES: &[OwnName] = &[
     ("io.smr.docker-socket", &[Service]),
     ("io.smr.edge", &[Node]),
     ("io.smr.jobs.", &[Service]),
+    ("io.smr.members.", &[Service]),
     ("io.smr.movable", &[Service]),
     ("io.smr.routes", &[Service]),
     ("io.smr.schedule.", &[Service]),

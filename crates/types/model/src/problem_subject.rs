@@ -52,6 +52,8 @@ pub enum ProblemSubject {
     Node(String),
     /// `port/NODE`: the published ports and the ports of routes on a node.
     Port(String),
+    /// `primary/GROUP/SET`: a set of members that has no primary.
+    Primary(ServiceKey),
     /// `receiver/NAME`: a receiver of alerts.
     Receiver(String),
     /// `release/GROUP`: a project's release.
@@ -122,6 +124,7 @@ impl ProblemSubject {
             | Self::Data { service: ServiceKey { group, name }, .. }
             | Self::Guard(ServiceKey { group, name })
             | Self::OpenedPorts(ServiceKey { group, name })
+            | Self::Primary(ServiceKey { group, name })
             | Self::Rollout(ServiceKey { group, name })
             | Self::Site(ServiceKey { group, name }) => ProblemScope::Object { group, name },
             Self::RouteCertificate(host) => ProblemScope::Host(host),
@@ -154,6 +157,7 @@ impl ProblemSubject {
             | Self::Link(_)
             | Self::Node(_)
             | Self::Port(_)
+            | Self::Primary(_)
             | Self::Rollout(_)
             | Self::RouteCertificate(_)
             | Self::Site(_)
@@ -203,6 +207,7 @@ impl ProblemSubject {
             ["guard", group, name, "take-over"] => Self::OpenedPorts(ServiceKey::new(group, name)),
             ["job", group, name] => job(group, name, OWN_JOB),
             ["job", group, name, own] => job(group, name, own),
+            ["primary", group, set] => Self::Primary(ServiceKey::new(group, set)),
             ["rollout", group, name] => Self::Rollout(ServiceKey::new(group, name)),
             ["site", group, name] => Self::Site(ServiceKey::new(group, name)),
             ["unsafe", kind, group, name] => {
@@ -238,6 +243,7 @@ impl fmt::Display for ProblemSubject {
             Self::Link(node) => write!(f, "link/{node}"),
             Self::Node(node) => write!(f, "node/{node}"),
             Self::Port(node) => write!(f, "port/{node}"),
+            Self::Primary(set) => write!(f, "primary/{set}"),
             Self::Receiver(name) => write!(f, "receiver/{name}"),
             Self::Release(group) => write!(f, "release/{group}"),
             Self::Rollout(service) => write!(f, "rollout/{service}"),

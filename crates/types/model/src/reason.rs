@@ -139,6 +139,8 @@ reason_codes! {
     StoppedByDrain: Nobody,
     /// It leaves its drained node once other replicas are ready.
     MoveQueued: Nobody,
+    /// It leaves its node once the other members of its set are ready.
+    MemberAway: Nobody,
     /// It is moving between nodes. The spelling is part of the API.
     Transfering: Nobody,
     /// It has left this node; or, in a sync, the branch has moved during a push.

@@ -11,6 +11,7 @@ mod engine_options;
 mod files;
 mod hooks;
 mod ingress;
+mod members;
 mod option_table;
 mod other;
 mod placement;
@@ -33,6 +34,7 @@ pub use hooks::Hook;
 pub use ingress::{
     ForwardAuth, Port, PortAffinity, PortMode, ProxyProtocol, Route, RouteProtocol, RouteTls,
 };
+pub use members::Members;
 pub use option_table::{ContainerOption, OptionChange, OptionField, OptionName};
 pub use other::{
     CertkeySpec, CredentialRef, GitopsSpec, HttpauthSpec, MTU_OPTION, NetworkSpec, OVERLAY,

@@ -289,6 +289,12 @@ pub struct ReplicaStatus {
     /// peers, so the service name leads to it while no replica is ready.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_peers: bool,
+    /// The name of its set of members; empty unless it is a member.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub member_set: String,
+    /// Whether it is the primary of its members; absent without a `primary` check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<crate::MemberRole>,
     /// Whether its node is down, in which case `state` is the last one reported. Not stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub node_down: bool,
@@ -466,6 +472,8 @@ impl ReplicaStatus {
             reason: None,
             ready: false,
             awaits_peers: false,
+            role: None,
+            member_set: String::new(),
             node_down: false,
             serving_state: None,
             generation: 0,

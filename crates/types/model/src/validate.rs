@@ -5,6 +5,7 @@ mod containers;
 mod engine_options;
 mod image;
 mod lifecycle;
+mod members;
 mod mounts;
 mod names;
 mod other;

@@ -15,7 +15,7 @@ use crate::{
 /// The specifications in a `containers` definition and, below, their fields that [`mask_variables`]
 /// may change.
 const SPECS: [&str; 2] = ["spec", "initContainer"];
-const MASKED_FIELDS: [&str; 13] = [
+const MASKED_FIELDS: [&str; 14] = [
     "envs",
     "configuration",
     "entrypoint",
@@ -23,6 +23,7 @@ const MASKED_FIELDS: [&str; 13] = [
     "healthcheck",
     "readiness",
     "liveness",
+    "members",
     "postStart",
     "preStop",
     "jobs",
@@ -61,13 +62,14 @@ pub fn is_login_label(name: &str) -> bool {
     name.starts_with("caddy") && (name.contains("basicauth.") || name.contains("basic_auth."))
 }
 
-/// Returns whether a label gives the command of a job or a backup. A stack has no other way to do that.
+/// Returns whether a label gives the command of a job, a backup or a check. A stack has no other way to do that.
 fn is_command_label(name: &str) -> bool {
     match name.strip_prefix("io.smr.backup") {
         Some(field) => Backup::COMMANDS.contains(&field.replace('.', "/").as_str()),
         None => {
-            name.starts_with("io.smr.jobs.")
-                && (name.ends_with(".command") || name.ends_with(".entrypoint"))
+            name == "io.smr.members.primary"
+                || (name.starts_with("io.smr.jobs.")
+                    && (name.ends_with(".command") || name.ends_with(".entrypoint")))
         }
     }
 }
@@ -164,6 +166,9 @@ fn mask_spec(spec: &mut Value) {
             ("envs", Value::Array(variables)) => variables.iter_mut().for_each(mask_variable),
             ("labels", labels) => mask_labels(labels),
             ("healthcheck", check) => mask_check(check),
+            ("members", Value::Object(members)) => {
+                members.get_mut("primary").into_iter().for_each(mask_check)
+            }
             ("logging", Value::Object(logging)) => {
                 logging.get_mut("options").into_iter().for_each(mask)
             }
@@ -253,6 +258,11 @@ fn restore_field(field: &str, new: &mut Value, old: Option<&Value>, path: &str) 
         }
         "readiness" | "liveness" => {
             listed(new, &|index, check| restore_check(index, check, stored))
+        }
+        "members" => {
+            let stored = old.and_then(|old| old.get("primary")).map(std::slice::from_ref);
+            let is_restored = restore_check(0, new.get_mut("primary")?, stored.unwrap_or_default());
+            (!is_restored).then(|| format!("{path}.primary"))
         }
         "postStart" | "preStop" => listed(new, &|index, hook| {
             ["command", "envs"].into_iter().all(|field| {
@@ -356,6 +366,7 @@ impl ContainersSpec {
             || self.jobs.iter().any(|job| all(&job.command) || all(&job.entrypoint))
             || self.healthcheck.as_ref().is_some_and(|check| all(&check.command))
             || self.readiness.iter().chain(&self.liveness).any(Probe::is_masked)
+            || self.primary_check().is_some_and(Probe::is_masked)
     }
 }
 

@@ -133,6 +133,9 @@ pub struct DataRequest {
     /// For a move: the longest stop that it may expect, in seconds; 30 when 0.
     #[serde(skip_serializing_if = "is_zero")]
     pub max_stop: u32,
+    /// For a move: stop a member even while another one of its set is not ready.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
     /// Only check the request.
     pub dry_run: bool,
 }

@@ -124,6 +124,9 @@ pub struct NodePatch {
     /// With `drain`: also moves the volumes that pin replicas to the node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub move_volumes: bool,
+    /// With `drain`: members leave or stop even while others of their set are not ready.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
     /// Labels to add or replace.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,

@@ -152,6 +152,9 @@ pub struct RestartQuery {
     /// With `pull`: if a registry gives no digest for an image, warn and keep that image instead of failing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ignore_pull_failures: bool,
+    /// Restart a single member even while another one of its set is not ready.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// An image used by a replica.

@@ -116,6 +116,8 @@ pub enum RolloutAction {
     Pause,
     /// Continue a paused rollout.
     Resume,
+    /// Like `resume`, and replace members even while others of their set are not ready.
+    Force,
     /// Accept the canary and update all replicas.
     Promote,
     /// Roll back to a previous definition.
@@ -124,13 +126,14 @@ pub enum RolloutAction {
 
 impl RolloutAction {
     /// All actions.
-    pub const ALL: [Self; 4] = [Self::Pause, Self::Resume, Self::Promote, Self::Undo];
+    pub const ALL: [Self; 5] = [Self::Pause, Self::Resume, Self::Force, Self::Promote, Self::Undo];
 
     /// Returns the name used in URL paths.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Pause => "pause",
             Self::Resume => "resume",
+            Self::Force => "force",
             Self::Promote => "promote",
             Self::Undo => "undo",
         }

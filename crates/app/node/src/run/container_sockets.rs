@@ -77,7 +77,10 @@ async fn restart(control: &Control, replica: &ReplicaKey) -> Result<(), Error> {
     {
         tracing::info!(%replica, "restarting a replica, because its Docker socket was recreated");
         let actor = Actor::node(control.node_name());
-        control.replicas().restart(&replica.group, &replica.generated_name(), &actor).await?;
+        control
+            .replicas()
+            .restart_with(&replica.group, &replica.generated_name(), true, &actor)
+            .await?;
     }
     Ok(())
 }

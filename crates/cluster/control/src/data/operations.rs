@@ -200,6 +200,10 @@ impl DataHandle<'_> {
         let checked =
             plan.check_move(replica, Some(self.control.nodes().find_member(&request.node)?.id))?;
         let is_estimate = request.action == DataAction::Estimate;
+        if !request.force && !is_estimate {
+            plan.require_turns(&checked)?;
+        }
+
         if request.dry_run || (is_estimate && !checked.has_volumes()) {
             Ok((data_job_key(checked.first(), DataJob::Move), JobRun::default()))
         } else if is_estimate {

@@ -111,17 +111,15 @@ fn check_containers(found: &mut TemplateFindings, root: &str, spec: &ContainersS
     }
     found.check(&format!("{root}.hostname"), &spec.engine.hostname);
     found.check(&format!("{root}.registryAuth"), &spec.registry_auth);
-    for (field, probes) in [("readiness", &spec.readiness), ("liveness", &spec.liveness)] {
-        for (i, probe) in probes.iter().enumerate() {
-            let path = format!("{root}.{field}[{i}]");
-            found.check(&format!("{path}.url"), &probe.url);
-            found.check(&format!("{path}.tcp"), &probe.tcp);
-            for (j, text) in probe.command.iter().enumerate() {
-                found.check(&format!("{path}.command[{j}]"), text);
-            }
-            for (name, text) in &probe.body {
-                found.check(&field_path(&format!("{path}.body"), name), text);
-            }
+    for (field, probe) in spec.probes() {
+        let path = format!("{root}.{field}");
+        found.check(&format!("{path}.url"), &probe.url);
+        found.check(&format!("{path}.tcp"), &probe.tcp);
+        for (j, text) in probe.command.iter().enumerate() {
+            found.check(&format!("{path}.command[{j}]"), text);
+        }
+        for (name, text) in &probe.body {
+            found.check(&field_path(&format!("{path}.body"), name), text);
         }
     }
 }

@@ -75,7 +75,7 @@ impl ReleasesHandle<'_> {
 
                     let verb = match action {
                         RolloutAction::Pause => "paused",
-                        RolloutAction::Resume => "resumed",
+                        RolloutAction::Resume | RolloutAction::Force => "resumed",
                         _ => "promoted",
                     };
                     tx.put(&path, &rollout);
@@ -111,6 +111,10 @@ fn apply_action(
 ) -> Result<bool, Error> {
     use RolloutState as S;
     let (action, changed) = match (action, rollout.state) {
+        (RolloutAction::Force, _) => {
+            let is_resumed = apply_action(rollout, key, RolloutAction::Resume, user)?;
+            return Ok(!std::mem::replace(&mut rollout.forced, true) || is_resumed);
+        }
         (RolloutAction::Pause, S::Paused)
         | (RolloutAction::Resume, S::Updating | S::RollingBack) => return Ok(false),
         (RolloutAction::Pause, S::Updating | S::Canary) => {

@@ -100,10 +100,21 @@ impl ReplicasHandle<'_> {
         name: &str,
         actor: &Actor,
     ) -> Result<RestartResponse, Error> {
+        self.restart_with(group, name, false, actor).await
+    }
+
+    /// Like [`restart`](Self::restart). With `is_forced`, a single member does not wait for its turn.
+    pub async fn restart_with(
+        self,
+        group: &str,
+        name: &str,
+        is_forced: bool,
+        actor: &Actor,
+    ) -> Result<RestartResponse, Error> {
         if let Some(response) = self.restart_kept(group, name, actor).await? {
             return Ok(response);
         }
-        let response = self.request_restart(group, name, actor).await?;
+        let response = self.request_restart(group, name, is_forced, actor).await?;
         // In this order a stopped replica gets one new container, not two.
         self.set_stopped(group, name, false, actor).await?;
         Ok(response)
@@ -135,6 +146,7 @@ impl ReplicasHandle<'_> {
         self,
         group: &str,
         name: &str,
+        is_forced: bool,
         actor: &Actor,
     ) -> Result<RestartResponse, Error> {
         let replica = match self.find_replica(group, name).await {
@@ -142,6 +154,16 @@ impl ReplicasHandle<'_> {
             Err(missing) => {
                 let key = ObjectKey::new(Kind::Containers, group, name);
                 let object = self.control.object(&key).await?.ok_or(missing)?;
+                if is_forced {
+                    let allowed = format!(
+                        "only for one replica; if a restart of all waits, `smrctl rollout resume {group}/{name} --force` continues it"
+                    );
+                    return Err(Error::Parameter {
+                        name: "force",
+                        value: "true".to_owned(),
+                        allowed,
+                    });
+                }
                 let replicas = self.replicas_of(&key, &object.definition.spec)?;
                 return self.control.releases().restart_object(&key, &replicas, actor).await;
             }
@@ -153,9 +175,19 @@ impl ReplicasHandle<'_> {
         let object = ObjectKey::new(Kind::Containers, group, &generated);
         let event = self.control.event("restart", object, "restart requested", actor);
 
-        let request = RESTARTS.key(&replica).put_raw(token.as_str());
-        let revision =
-            self.control.write(vec![request, self.control.event_op(&[event]).await?]).await?;
+        let request = async |tx: &mut crate::Transaction| {
+            if !is_forced {
+                let ask = |plan: &mut smr_operations::Plan<'_>| {
+                    plan.require_turn(&replica, smr_operations::StopTime::Now)
+                };
+                let ((), guards) = self.control.data().decide(tx, actor, ask).await?;
+                tx.add(guards);
+            }
+            tx.push(RESTARTS.key(&replica).put_raw(token.as_str()));
+            tx.event(event.clone());
+            tx.commit().await
+        };
+        let revision = self.control.update(&replica.to_string(), request).await?;
         Ok(RestartResponse { revision, replicas: vec![generated], ..RestartResponse::default() })
     }
 

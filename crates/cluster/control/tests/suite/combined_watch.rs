@@ -112,6 +112,7 @@ fn rollout(to: u64) -> Rollout {
         state: RolloutState::Updating,
         message: String::new(),
         promoted: false,
+        forced: false,
         restored: None,
         changed: BTreeMap::new(),
         failed: Vec::new(),

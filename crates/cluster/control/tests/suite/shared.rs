@@ -404,6 +404,7 @@ async fn begin(it: &Control, state: RolloutState) {
         state,
         message: String::new(),
         promoted: false,
+        forced: false,
         restored: None,
         changed: [(1, at)].into(),
         failed: vec![1],

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use smr_engine::{Container, PullProgress};
 use smr_model::{EngineSpec, ReasonCode, ReplicaKey, SecretFile};
 use smr_reconcile::{Action, ActionError, ActionErrorKind, ActionKind, Outcome};
-use smr_replicas::Command;
+use smr_replicas::{Command, PrimaryCheck};
 use tokio_util::sync::CancellationToken;
 
 use super::{ControlLoop, Message};
@@ -50,6 +50,7 @@ impl ControlLoop {
             Command::RewriteSecrets { key, container, secrets } => {
                 self.rewrite_secrets(key, container, secrets);
             }
+            Command::CheckPrimary { key, check } => self.check_primary(key, check),
             Command::InstallRoutes(container) => {
                 self.deps.routes.check(&self.deps.engine, &container);
             }
@@ -224,6 +225,24 @@ impl ControlLoop {
             routes: Arc::clone(&self.deps.routes),
             controller: self.controller_handle(),
         }
+    }
+
+    fn check_primary(&mut self, key: ReplicaKey, check: Option<PrimaryCheck>) {
+        self.primary_checks.remove(&key);
+        let Some(check) = check else { return };
+        let end = CancellationToken::new();
+        self.primary_checks.insert(key.clone(), end.clone().drop_guard());
+
+        let (engine, messages) = (Arc::clone(&self.deps.engine), self.deps.messages.clone());
+        tokio::spawn(end.run_until_cancelled_owned(async move {
+            let report = |passes| {
+                let (key, container) = (key.clone(), check.container.clone());
+                let _ = messages.send(Message::Change(Box::new(move |replicas| {
+                    replicas.primary_checked(Timestamp::now(), &key, &container, passes);
+                })));
+            };
+            crate::probes::follow_primary(engine.as_ref(), &check, report).await;
+        }));
     }
 
     /// Syncs the seeded files in a replica's volumes in the background.

@@ -19,6 +19,10 @@ impl ClusterView {
         let exists = |subject: &ProblemSubject| match subject {
             ProblemSubject::Replica(replica) => replicas.contains(replica),
             ProblemSubject::Site(service) => services.contains(service),
+            ProblemSubject::Primary(set) => self
+                .replicas
+                .iter()
+                .any(|it| it.key.group == set.group && it.member_set == set.name),
             // A rollout's record is also deleted when it has nothing left to do, so it counts as
             // existing while its replicas do.
             ProblemSubject::Rollout(service) => {

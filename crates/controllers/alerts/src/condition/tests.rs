@@ -44,6 +44,7 @@ fn rollout(state: RolloutState, failed: Vec<u32>) -> Rollout {
         state,
         message: "replica 1 failed".to_owned(),
         promoted: false,
+        forced: false,
         restored: None,
         changed: BTreeMap::new(),
         failed,

@@ -473,6 +473,9 @@ pub struct RestartArgs {
     /// With `--pull`: keep the current image if its registry does not answer
     #[arg(long, requires = "pull")]
     pub ignore_pull_failures: bool,
+    /// Restart a single member even while another one of its set is not ready
+    #[arg(long, conflicts_with = "pull")]
+    pub force: bool,
     #[command(flatten)]
     pub waiting: WaitArgs,
 }

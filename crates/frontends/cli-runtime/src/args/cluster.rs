@@ -83,6 +83,9 @@ pub struct NodeDrainArgs {
     /// them again
     #[arg(long)]
     pub stop: bool,
+    /// Move or stop members even while others of their set are not ready
+    #[arg(long)]
+    pub force: bool,
     /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "6m", requires = "wait")]
     pub timeout: Seconds,

@@ -103,6 +103,9 @@ pub struct VolumeMoveArgs {
     /// Fail rather than begin a longer stop; one that lasts twice as long is cancelled
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     pub max_stop: Seconds,
+    /// Move a member even while another one of its set is not ready
+    #[arg(long)]
+    pub force: bool,
     /// Show the progress until the replica is ready, and fail if the move fails
     #[arg(long)]
     pub wait: bool,

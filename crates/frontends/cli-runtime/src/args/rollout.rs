@@ -19,7 +19,7 @@ pub enum RolloutCommand {
     /// Pause a rollout; no further replicas are updated
     Pause(ResourceArg),
     /// Resume a rollout after `pause` or after failures
-    Resume(ResourceArg),
+    Resume(RolloutResumeArgs),
     /// Approve the canary replicas and update the rest
     Promote(ResourceArg),
     /// Roll back to a previous definition
@@ -61,6 +61,16 @@ pub struct RollbackArgs {
     pub waiting: WaitArgs,
     #[command(flatten)]
     pub output: OutputArg,
+}
+
+/// Arguments of `rollout resume`.
+#[derive(Debug, Args)]
+pub struct RolloutResumeArgs {
+    #[command(flatten)]
+    pub resource: ResourceArg,
+    /// Also replace members while others of their set are not ready
+    #[arg(long)]
+    pub force: bool,
 }
 
 /// Arguments of `rollout status`.

@@ -93,9 +93,10 @@ pub fn reason_lines(replicas: &[ReplicaStatus]) -> Vec<String> {
             || r.is_crash_looping()
             || r.is_unhealthy()
             || r.is_not_listening()
-            || r.reason
-                .as_ref()
-                .is_some_and(|it| it.is_about_data() || it.code == ReasonCode::Misplaced)
+            || r.reason.as_ref().is_some_and(|it| {
+                it.is_about_data()
+                    || matches!(it.code, ReasonCode::Misplaced | ReasonCode::MemberAway)
+            })
             || matches!(r.state, ReplicaState::Pending | ReplicaState::Dead)
     });
     let with_reason = waiting.filter_map(|r| {
@@ -158,7 +159,8 @@ pub(super) fn smr_state(replica: &ReplicaStatus, now: Timestamp) -> String {
     if replica.is_unhealthy() {
         return format!("{} ({}, unhealthy)", replica.state, age(replica.since, now));
     }
-    format!("{} ({})", replica.state, age(replica.since, now))
+    let role = if replica.role.is_some_and(|it| it.is_primary()) { ", primary" } else { "" };
+    format!("{} ({}{role})", replica.state, age(replica.since, now))
 }
 
 pub(super) fn engine_state(replica: &ReplicaStatus) -> String {

@@ -18,12 +18,13 @@ use super::docker_compose::{DockerCompose, OVERRIDE_FILES};
 use crate::{DONE, Outcome, host_engine::HostEngine, source::ReadOptions, waiting};
 
 /// The fields of a service that Compose has nothing for, and what to call them.
-const ENDING: [(&str, &str); 5] = [
+const ENDING: [(&str, &str); 6] = [
     ("routes", "routes"),
     ("jobs", "jobs"),
     ("schedule", "schedule"),
     ("backup", "backups"),
     ("standby", "standby"),
+    ("members", "members"),
 ];
 
 /// What a hand-back does.

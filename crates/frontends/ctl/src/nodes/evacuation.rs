@@ -69,6 +69,9 @@ impl Evacuation {
         let is_pending =
             |replica: &&ReplicaStatus| !self.has_left(replica) && !self.must_stay(replica);
         let describe = |replica: &ReplicaStatus| match replica.node_id == self.node {
+            true if replica.reason.as_ref().is_some_and(|it| it.code == ReasonCode::MemberAway) => {
+                line(replica)
+            }
             true => format!("{}: still on the node: {}", replica.key, replica.state),
             false => format!("{} (on {})", line(replica), replica.node),
         };

@@ -53,6 +53,7 @@ pub(super) async fn move_set(
             action: if args.dry_run { DataAction::Estimate } else { DataAction::Move },
             node: args.node.clone(),
             max_stop: u32::try_from(args.max_stop.0.as_secs().max(1)).unwrap_or(u32::MAX),
+            force: args.force,
             ..request(replica, None)
         })
         .await?;

@@ -58,12 +58,7 @@ impl Subject {
             name: spec.engine_name.clone(),
             attributes,
             service: is_from_swarm_client(definition).then(|| Arc::new(object.clone())),
-            probes: spec
-                .readiness
-                .iter()
-                .chain(&spec.liveness)
-                .map(|it| it.command.clone())
-                .collect(),
+            probes: spec.probes().map(|(_, it)| it.command.clone()).collect(),
         })
     }
 

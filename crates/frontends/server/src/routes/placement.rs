@@ -33,7 +33,7 @@ pub(super) async fn change_rollout(
     let Some(action) = known else {
         let message = format!("unknown rollout action `{action}`");
         return Err(
-            Failure::new(Code::NotFound, message).hint("use pause, resume, promote or undo")
+            Failure::new(Code::NotFound, message).hint("use pause, resume, force, promote or undo")
         );
     };
     if query.to.is_some() && action != RolloutAction::Undo {

@@ -49,7 +49,7 @@ pub(super) async fn restart(
             .restart_with_new_images(group, name, query.ignore_pull_failures, &actor)
             .await?
     } else {
-        api.control.replicas().restart(group, name, &actor).await?
+        api.control.replicas().restart_with(group, name, query.force, &actor).await?
     };
     Ok(Json(restarting))
 }

@@ -169,7 +169,7 @@ impl Converter<'_> {
         let mut ports = service.ports.iter().flat_map(|it| &it.0);
         let publishes = ports.any(|it| !it.host().is_empty()) || service.x_ports.is_some();
         explicit_replicas(service).is_some_and(|it| it.0 > 1)
-            && !(is_global || is_spread || publishes)
+            && !(is_global || is_spread || publishes || super::members::has_members(service))
     }
 
     pub(super) fn placement(&mut self, name: &str, service: &Located<Service>, spec: &mut Map) {

@@ -195,6 +195,7 @@ fn job(project: &Project, name: &str, service: &Service, step: &Located<Step>) -
         x_schedule: None,
         x_smr: None,
         x_standby: None,
+        x_members: None,
         ..service.clone()
     };
 

@@ -16,6 +16,10 @@ impl DeployedProject<'_> {
         has_host_ports: bool,
         remote_volumes: &[String],
     ) -> Vec<String> {
+        if spec.members.is_some() {
+            return Vec::new();
+        }
+
         let (count, obstacle) = (spec.replica_count(), obstacle(spec, has_host_ports));
         let is_growing = self.services.get(name).is_none_or(|(it, _)| it.replica_count() < count);
         let is_one_volume = |it: &Volume| {

@@ -59,6 +59,11 @@ impl ContainerRequest {
         if found.schedule.is_some() {
             return invalid("the label `io.smr.schedule` needs a service, a stack or `smrctl apply`; a container can have `io.smr.jobs.NAME.cron` and `.command`".to_owned());
         }
+        if self.spec.labels.keys().any(|name| name.starts_with(smr_model::MEMBERS_LABEL)) {
+            return invalid(
+                "the label `io.smr.members` needs a service, a stack or `smrctl apply`".to_owned(),
+            );
+        }
         (self.spec.jobs, self.spec.backup) = (found.jobs, found.backup);
         self.spec.standby = found.standby;
         self.warnings.extend(warnings.into_iter().chain(found.warnings));

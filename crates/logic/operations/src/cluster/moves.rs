@@ -138,6 +138,16 @@ impl Plan<'_> {
         Ok(())
     }
 
+    /// Refuses a move that would stop a member out of turn.
+    pub fn require_turns(&mut self, checked: &CheckedMove) -> Result {
+        checked
+            .placed
+            .set
+            .members
+            .iter()
+            .try_for_each(|it| self.require_turn(&it.key, super::StopTime::AfterCopy))
+    }
+
     /// Records the incoming copy, and the run for the sender. `drain` is as in [`MoveTask`].
     pub fn start_move(
         &mut self,

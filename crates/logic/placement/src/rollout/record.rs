@@ -47,6 +47,7 @@ fn begin(now: Timestamp, input: &RolloutInput<'_>, from: u64) -> Rollout {
         state: RolloutState::Updating,
         message: String::new(),
         promoted: false,
+        forced: false,
         restored: None,
         changed: BTreeMap::new(),
         failed: Vec::new(),

@@ -36,6 +36,7 @@ impl Story {
             generation: 1,
             assigned: long_ago,
             reachable: true,
+            turn: None,
             available_since: Timestamp::UNIX_EPOCH,
             status: Some(RolloutReplicaStatus {
                 reason: None,

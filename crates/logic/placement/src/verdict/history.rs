@@ -17,7 +17,7 @@ impl Object {
     }
 
     /// Returns the rollout of its current generation.
-    pub(super) fn current_rollout(&self) -> Option<&Rollout> {
+    pub(crate) fn current_rollout(&self) -> Option<&Rollout> {
         let generation = self.current()?.generation;
         self.last_rollout().filter(|rollout| rollout.restored.unwrap_or(rollout.to) == generation)
     }

@@ -1,5 +1,5 @@
-//! Decides whether an object has virtual addresses: at creation, and whenever `endpoint` is set
-//! explicitly.
+//! Decides whether an object has virtual addresses: at creation, and whenever `endpoint` or
+//! `members` is set.
 //!
 //! The decision is stored in a separate record so that the definition stays as applied. The leader
 //! fills in the addresses (`smr_endpoints::Services`).
@@ -28,7 +28,7 @@ impl Planner<'_> {
         let Some(service) = service_of(&key) else { return Ok(()) };
         let path = SERVICE_ADDRESSES.key(service);
         let exists = self.has_row(&path)?;
-        let needs_vip = match spec.endpoint {
+        let needs_vip = match spec.endpoint.or(spec.members_endpoint()) {
             Some(EndpointMode::Vip) => true,
             Some(EndpointMode::Dns) => false,
             None if !is_new => exists,

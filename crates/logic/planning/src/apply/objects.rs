@@ -133,6 +133,7 @@ impl Planner<'_> {
         self.check_second_project(apply, definitions, leaving)?;
         let mut volume_warnings = self.admit_volumes(apply, definitions)?;
         volume_warnings.extend(self.replaced_mount_warnings(definitions)?);
+        volume_warnings.extend(self.member_warnings(definitions)?);
         let names = self.engine_names(definitions)?;
         let conflicts = self.conflict_check(definitions)?;
 

@@ -114,6 +114,7 @@ impl Comparison<'_> {
             jobs,
             backup,
             standby,
+            members,
             // Compared by its effect, because it has a default.
             replicas: _,
             // No loss: these say how the service runs, not what it offers or keeps.
@@ -206,6 +207,13 @@ impl Comparison<'_> {
             if new.jobs.iter().all(|it| it.name != *name) {
                 self.add(ChangeSubject::Job, name, format!("the job `{name}`"));
             }
+        }
+
+        if members.is_some() && new.members.is_none() {
+            self.add(ChangeSubject::Setting, "members", "the rule that its members stop in turn");
+        }
+        if old.primary_check().is_some() && new.primary_check().is_none() {
+            self.add(ChangeSubject::Setting, "members.primary", "the way to its primary");
         }
 
         match (backup, &new.backup) {

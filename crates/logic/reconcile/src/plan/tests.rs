@@ -51,6 +51,8 @@ fn rendered(image: &str) -> Rendered {
         is_scheduled: false,
         is_skipped: false,
         min_uptime: Duration::ZERO,
+        member_set: String::new(),
+        primary: None,
         stop_timeout: Duration::from_secs(10),
         ports: Vec::new(),
         route_ports: std::collections::BTreeMap::new(),

@@ -6,7 +6,7 @@ use smr_model::{EngineSpec, Mask, MountKind, ReplicaKey, masked_values, spec::Co
 use super::{INIT_PATH, ProbeCheck, Rendered};
 
 /// The masked fields that may contain templates. What counts for them is the rendered value.
-const RENDERED_FIELDS: [&str; 4] = ["envs", "configuration", "readiness", "liveness"];
+const RENDERED_FIELDS: [&str; 5] = ["envs", "configuration", "readiness", "liveness", "members"];
 
 /// Adds to the values that the templates have looked up.
 pub(super) fn collect(
@@ -25,7 +25,7 @@ pub(super) fn collect(
     for auth in rendered.auth.iter().chain(&rendered.init_auth) {
         mask.add_secret("registryAuth", &auth.password);
     }
-    for probe in rendered.readiness.iter().chain(&rendered.liveness) {
+    for probe in rendered.readiness.iter().chain(&rendered.liveness).chain(&rendered.primary) {
         let field = format!("check `{}`", probe.name);
         mask.add_public(field.clone());
         match &probe.check {

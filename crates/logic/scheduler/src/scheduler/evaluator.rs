@@ -129,6 +129,8 @@ pub(super) struct NodeEvaluator {
     statics: Arc<Vec<ConstraintResult>>,
     /// The object's replica count, by node.
     pub(super) own_replicas: Vec<u32>,
+    /// The members of its set in other objects, by node. Empty unless it has members.
+    other_members: Vec<u32>,
     terms: Vec<AffinityTerm>,
     /// Whether each node runs a replica with an anti-affinity to the object. Empty if no object has
     /// one.
@@ -169,6 +171,7 @@ impl NodeEvaluator {
             workload: at,
             statics,
             own_replicas: vec![0; count],
+            other_members: super::members::count_others(nodes, workloads, entry),
             terms: Vec::new(),
             anti_affine: Vec::new(),
             counts: branches.iter().map(|it| vec![0; it.count]).collect(),
@@ -438,6 +441,7 @@ impl NodeEvaluator {
         let at = node as usize;
         let load = &nodes.loads[at];
         let mut violations = self.statics[at].violations;
+        violations += self.other_members.get(at).map_or(0, |it| it + self.own_replicas[at]);
         for term in self.terms.iter().filter(|term| term.soft) {
             violations += u32::from(!term.holds(at));
         }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use smr_model::spec::{Reschedule, Strategy};
+use smr_model::{
+    ServiceKey,
+    spec::{Reschedule, Strategy},
+};
 
 use super::{
     Scheduler,
@@ -27,8 +30,20 @@ impl Scheduler {
     /// definition, pending or not reschedulable are never moved. A move must even out the object's
     /// replicas over nodes or `spreadOver` branches, or else leave a much fuller node.
     pub fn rebalance(&mut self, targets: Option<&BTreeSet<u64>>, budget: usize) -> Vec<Move> {
+        self.rebalance_without(targets, budget, &BTreeSet::new())
+    }
+
+    /// Like [`rebalance`](Self::rebalance), but leaves the replicas of the `fixed` objects where they are.
+    pub fn rebalance_without(
+        &mut self,
+        targets: Option<&BTreeSet<u64>>,
+        budget: usize,
+        fixed: &BTreeSet<ServiceKey>,
+    ) -> Vec<Move> {
+        let fixed: BTreeSet<u32> =
+            fixed.iter().filter_map(|it| self.workloads.find(&it.group, &it.name)).collect();
         let mut moves = Vec::new();
-        let order: Vec<u32> = self.workloads.positions().collect();
+        let order: Vec<u32> = self.workloads.positions().filter(|at| !fixed.contains(at)).collect();
         for at in order {
             while moves.len() < budget {
                 let Some((position, from, to)) = self.best_move(at, targets) else { break };

@@ -82,7 +82,9 @@ impl Conversion<'_> {
             "dnsrr" => false,
             other => return self.refuse(format!("invalid resolution mode: {other:?}")),
         };
-        let mode = if has_vip && !self.spec.networks.is_empty() {
+        // Docker's clients send `vip` also where the user has written nothing.
+        let has_own_addresses = self.spec.members_endpoint() == Some(EndpointMode::Dns);
+        let mode = if has_vip && !has_own_addresses && !self.spec.networks.is_empty() {
             EndpointMode::Vip
         } else {
             EndpointMode::Dns

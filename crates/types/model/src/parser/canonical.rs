@@ -57,6 +57,9 @@ fn containers(spec: &mut Value, root: &str, walk: &mut Walk<'_>) {
     if let Some(check) = spec.get_mut("healthcheck") {
         check_command(check, &format!("{root}.healthcheck"), walk);
     }
+    if let Some(check) = spec.pointer_mut("/members/primary") {
+        check_command(check, &format!("{root}.members.primary"), walk);
+    }
     for name in ["entrypoint", "args"] {
         dashes(spec, root, name, walk);
     }

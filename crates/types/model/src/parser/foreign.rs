@@ -60,8 +60,27 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
             let items = ["CMD-SHELL", text].map(|text| Node::text(node.position, text));
             Rewritten::To(with_content(node, Content::List(items.to_vec())))
         }
+        ("Members", "primary", Content::Scalar { .. } | Content::List(_)) => {
+            Rewritten::To(primary_check(node))
+        }
         _ => Rewritten::No,
     }
+}
+
+/// Expands the short forms of `primary`: a URL, a shell command, or a command as a list.
+fn primary_check(node: &Node) -> Node {
+    let (key, value) = match scalar(node) {
+        Some(text) if text.starts_with("http://") || text.starts_with("https://") => {
+            ("url", node.clone())
+        }
+        Some(text) if !text.trim().is_empty() => {
+            let items = ["CMD-SHELL", text].map(|text| Node::text(node.position, text));
+            ("command", with_content(node, Content::List(items.to_vec())))
+        }
+        Some(_) => return with_content(node, Content::Map(Vec::new())),
+        None => ("command", node.clone()),
+    };
+    with_content(node, Content::Map(vec![Entry { value, ..entry(node, key, "") }]))
 }
 
 fn with_content(node: &Node, content: Content) -> Node {

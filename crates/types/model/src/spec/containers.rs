@@ -190,6 +190,9 @@ pub struct ContainersSpec {
     /// Keeps a copy of its volumes on another node, which can take over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standby: Option<Box<super::Standby>>,
+    /// Makes the replicas members of a cluster that replicates itself. A change restarts nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub members: Option<Box<super::Members>>,
     /// Restarts the same container instead of recreating it, so that the files it wrote survive.
     /// Changes of its name, networks, `cpus`, `memory` and `pidsLimit` are applied in place.
     #[serde(skip_serializing_if = "is_default")]
@@ -259,6 +262,15 @@ impl ContainersSpec {
         !self.readiness.is_empty() || !self.routes.is_empty()
     }
 
+    /// Returns all checks that the node runs, each with the path of its field.
+    pub fn probes(&self) -> impl Iterator<Item = (String, &Probe)> {
+        let lists = [("readiness", &self.readiness), ("liveness", &self.liveness)];
+        let listed = lists.into_iter().flat_map(|(field, probes)| {
+            probes.iter().enumerate().map(move |(i, probe)| (format!("{field}[{i}]"), probe))
+        });
+        listed.chain(self.primary_check().map(|probe| ("members.primary".to_owned(), probe)))
+    }
+
     /// Returns the key of the target of its backups.
     pub fn backup_target(&self) -> Option<crate::ObjectKey> {
         let (group, name) = self.backup.as_ref()?.target();
@@ -281,6 +293,10 @@ impl ContainersSpec {
     /// write to volumes are usually members of a database cluster, whose clients need each member's
     /// address.
     pub fn suits_virtual_address(&self) -> bool {
+        if let Some(mode) = self.members_endpoint() {
+            return mode == EndpointMode::Vip;
+        }
+
         let is_written = |volume: &Volume| volume.kind == VolumeType::Volume && !volume.read_only;
         let has_several = self.is_global() || self.replica_count() > 1;
         self.has_addresses() && !(has_several && self.volumes.iter().any(is_written))
@@ -323,6 +339,7 @@ impl fmt::Debug for ContainersSpec {
             hook.command.iter_mut().chain(&mut hook.envs).for_each(hide);
         }
         redacted.backup = None;
+        redacted.members.iter_mut().for_each(|members| members.primary = None);
         redacted.configuration.values_mut().for_each(hide);
         f.write_str("ContainersSpec ")?;
         f.write_str(&crate::digest::canonical_json(&redacted))
@@ -561,6 +578,11 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// Returns whether a template gives each replica another volume or directory.
+    pub fn is_per_replica(&self) -> bool {
+        [&self.name, &self.host_path, &self.subdirectory].iter().any(|text| text.contains("(("))
+    }
+
     /// Returns the ids in `defaultOwner`, if it is set and valid.
     pub fn default_owner_ids(&self) -> Option<(u32, u32)> {
         let (user, group) = self.default_owner.split_once(':')?;

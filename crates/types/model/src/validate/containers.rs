@@ -42,6 +42,7 @@ pub(super) fn spec(meta: &Meta, spec: &ContainersSpec, root: &str, problems: &mu
     liveness(spec, root, problems);
     lifecycle::all(spec, root, problems);
     schedules::all(spec, root, problems);
+    super::members::all(spec, root, problems);
     engine_options::all(&spec.engine, root, problems);
     names::labels(&spec.labels, &format!("{root}.labels"), problems);
 }
@@ -107,6 +108,7 @@ fn forbidden_in_init(init: &ContainersSpec, problems: &mut Problems) {
         ("jobs", !init.jobs.is_empty()),
         ("backup", init.backup.is_some()),
         ("standby", init.standby.is_some()),
+        ("members", init.members.is_some()),
         ("postStart", !init.post_start.is_empty()),
         ("preStop", !init.pre_stop.is_empty()),
         ("volumesFrom", !init.volumes_from.is_empty()),

@@ -45,7 +45,7 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     }
 }
 
-fn check_probe(probe: &Probe, path: &str, problems: &mut Problems) {
+pub(super) fn check_probe(probe: &Probe, path: &str, problems: &mut Problems) {
     let checks = [
         ("command", !probe.command.is_empty()),
         ("url", !probe.url.is_empty()),
