@@ -47,6 +47,7 @@ mod images;
 mod ingress;
 mod jobs;
 mod lab;
+mod members;
 mod moves;
 mod moving_in;
 mod network;

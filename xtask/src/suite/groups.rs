@@ -38,6 +38,7 @@ const CI_AREAS: &[&str] = &[
     "images",
     "ingress",
     "lab",
+    "members",
     "moving_in",
     "network",
     "nix",

@@ -51,11 +51,13 @@ pub enum Bug {
     TrustSummaries,
     /// A leader stores its decision about a schedule although another has stored one since it read.
     RunTwice,
+    /// Nobody knows that replicas are members, and so nobody asks whether one may stop.
+    IgnoreMembers,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::SkipSync,
         Self::StaleView,
         Self::NoFence,
@@ -79,5 +81,6 @@ impl Bug {
         Self::HideOtherVolumes,
         Self::TrustSummaries,
         Self::RunTwice,
+        Self::IgnoreMembers,
     ];
 }

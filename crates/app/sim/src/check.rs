@@ -97,6 +97,10 @@ pub enum Check {
     StepsFirst,
     /// Eventually a good release is ready and runs, and a bad one has failed while all still serves.
     ReleasesEnd,
+    /// No two members are stopped on purpose at once, except by the drain of one node.
+    MembersInTurn,
+    /// Eventually a good generation has replaced broken members, and a removed set has stopped.
+    MembersUnblocked,
 }
 
 /// A violated invariant.

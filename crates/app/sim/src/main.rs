@@ -68,8 +68,9 @@ fn main() -> ExitCode {
         if let Err(failure) = smr_sim::restricted_workers(&of_seed)
             .and(smr_sim::lost_manager(&of_seed))
             .and(smr_sim::scheduled_job(&of_seed))
+            .and(smr_sim::members(&of_seed))
         {
-            println!("seed {seed}, workers and jobs: {failure}");
+            println!("seed {seed}, workers, jobs and members: {failure}");
             return ExitCode::FAILURE;
         }
         events += report.events;

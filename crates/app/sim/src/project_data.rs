@@ -6,23 +6,25 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde_json::json;
 use smr_keyspace::{
-    ASSIGNMENTS, HEALTH, JOB_RUNS, LOCATIONS, MEMBERS, OBJECTS, PROJECT_RESTORES, RowKey, STATUSES,
+    ASSIGNMENTS, JOB_RUNS, LOCATIONS, MEMBERS, OBJECTS, PROJECT_RESTORES, STATUSES,
 };
 use smr_model::{
     DataJob, EngineState, PartStage, ReplicaKey, ReplicaState, ReplicaStatus, SourceName,
     spec::BackupMode,
 };
 use smr_operations::{
-    BackupCommand, Clock, Duty, Fence, Fences, Machine as _, Plan, PlanError,
-    ProjectRestoreRequest, Records, Restore, RestoreCommand, RunKey, RunResult, StoredObject,
-    VolumeBackup, data_job_key,
+    BackupCommand, Clock, Duty, Fence, Fences, Machine as _, Plan, ProjectRestoreRequest, Records,
+    Restore, RestoreCommand, RunKey, RunResult, VolumeBackup, data_job_key,
 };
 use smr_reconcile::{Access, Cause, ContainerKind, DataFacts, access};
-use smr_state::{Command, KeyValue, MemoryView, Op, RangeQuery, Txn};
+use smr_state::MemoryView;
 
-use crate::{Check, Failure};
+use crate::{
+    Check, Failure,
+    plain_keyspace::{Keyspace, Reader, rows},
+};
 
 const GROUP: &str = "shop";
 const MAX_PAUSE: u64 = 30;
@@ -97,93 +99,8 @@ struct Node {
     crash: Option<(ProjectCrash, u64)>,
 }
 
-/// The keyspace as one node reads it.
-struct Reader<'a>(&'a MemoryView, u64);
-
-impl Records for Reader<'_> {
-    fn node_id(&self) -> u64 {
-        self.1
-    }
-
-    fn node_name(&self) -> &'static str {
-        "node"
-    }
-
-    fn revision(&self) -> u64 {
-        smr_state::meta(self.0).expect("reading an in-memory map cannot fail").revision
-    }
-
-    fn range(&self, query: RangeQuery) -> Result<Vec<KeyValue>, PlanError> {
-        Ok(rows(self.0, &query))
-    }
-
-    fn decode_object(&self, row: &KeyValue) -> Result<StoredObject, PlanError> {
-        Ok(StoredObject {
-            uid: "u".to_owned(),
-            generation: 1,
-            definition: smr_keyspace::decode(row)?,
-        })
-    }
-
-    fn sign(&self, text: &str) -> String {
-        format!("signed {text}")
-    }
-}
-
-fn rows(view: &MemoryView, query: &RangeQuery) -> Vec<KeyValue> {
-    smr_state::range(view, query).expect("reading an in-memory map cannot fail").kvs
-}
-
 fn fail<T>(check: Check, message: String) -> Result<T, Failure> {
     Err(Failure { check, message })
-}
-
-#[derive(Default)]
-struct Keyspace {
-    view: MemoryView,
-    second: u64,
-}
-
-impl Keyspace {
-    fn now(&self) -> Timestamp {
-        Timestamp::from_second(self.second as i64).expect("a run lasts only minutes")
-    }
-
-    fn commit(&mut self, txn: Txn) {
-        let mut machine = smr_state::Machine::new(&self.view).expect("the map is not damaged");
-        let applied = machine.apply(&Command::Txn(txn)).expect("the map is not damaged");
-        applied.expect("a plan writes no key twice");
-        for (key, value) in machine.finish().changes {
-            match value {
-                Some(value) => self.view.insert(key, value),
-                None => self.view.remove(&key),
-            };
-        }
-    }
-
-    fn put<V>(&mut self, row: &RowKey<V>, value: &Value) {
-        self.commit(Txn::new().then(Op::put(row.as_str(), value.to_string())));
-    }
-
-    /// Makes a decision of a node, and commits it at once.
-    fn plan<T>(&mut self, node: u64, decide: impl FnOnce(&mut Plan<'_>) -> T) -> T {
-        let reader = Reader(&self.view, node);
-        let mut plan = Plan::new(&reader, self.now());
-        let result = decide(&mut plan);
-        let txn = plan.into_changes().txn;
-        if !txn.then.is_empty() {
-            self.commit(txn);
-        }
-        result
-    }
-
-    fn run_keys(&self) -> Vec<RunKey> {
-        rows(&self.view, &JOB_RUNS.query()).iter().filter_map(RunKey::from_row).collect()
-    }
-
-    fn set_health(&mut self, node: u64, state: &str) {
-        self.put(&HEALTH.key(node), &json!({"state": state, "since": self.now()}));
-    }
 }
 
 impl Node {

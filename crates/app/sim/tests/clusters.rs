@@ -392,3 +392,32 @@ fn a_take_over_survives_two_mishaps_after_any_commands() {
         assert!(ends.contains(&calm_end) && ends.contains(&Undone), "{ends:?}");
     }
 }
+
+#[test]
+fn members_stop_in_turn_and_never_block_their_repair_or_removal() {
+    let run = |seed| {
+        smr_sim::members(&Options { seed, steps: 1000, ..Options::default() })
+            .unwrap_or_else(|failure| panic!("seed {seed}: {failure}"))
+    };
+    let runs: Vec<_> = seeds(0..smr_testkit::size(60, 2000)).map(run).collect();
+
+    let total = |count: fn(&smr_sim::MemberStops) -> u32| runs.iter().map(count).sum::<u32>();
+    let totals = [
+        total(|it| it.rollouts),
+        total(|it| it.drains),
+        total(|it| it.moves),
+        total(|it| it.restarts),
+        total(|it| it.rebalancing),
+    ];
+    assert!(!totals.contains(&0), "something never stopped a member: {totals:?}");
+}
+
+#[test]
+fn without_the_rule_two_members_are_stopped_at_once() {
+    for seed in 0..10 {
+        let options =
+            Options { seed, steps: 1000, bug: Some(Bug::IgnoreMembers), ..Options::default() };
+        let failure = smr_sim::members(&options).unwrap_err();
+        assert_eq!(failure.check, Check::MembersInTurn, "seed {seed}");
+    }
+}

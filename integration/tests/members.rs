@@ -1,0 +1,129 @@
+//! Real Redis servers as members: their nodes and names, the way to their primary, and their turns.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use serde_json::Value;
+use smr_integration::{Client, Cluster, Developer, Rig, smr_binary, wait};
+
+use crate::backups::sh;
+
+const LIMIT: Duration = Duration::from_mins(2);
+const APPLY: &str = "smrctl apply . --wait";
+const CLIENT: &str = "shop/shop-client-1";
+
+/// Each server starts as a follower of the service's name, and the test elects the primary.
+fn project(version: u32) -> String {
+    format!(
+        "name: shop
+volumes: {{data: }}
+services:
+  client: {{image: 'smr-examples/redis:1', command: sleep 3600, stop_signal: SIGKILL}}
+  db:
+    image: 'smr-examples/redis:1'
+    command: redis-server --dir /data --protected-mode no --repl-diskless-sync-delay 0 --replicaof db 6379
+    environment: {{VERSION: '{version}'}}
+    healthcheck: {{test: [CMD, redis-cli, ping], interval: 2s}}
+    volumes: ['data:/data']
+    deploy: {{replicas: 3}}
+    x-members: {{primary: 'redis-cli role | grep -qx master'}}
+"
+    )
+}
+
+fn members(node: &Client) -> Result<Vec<Value>> {
+    let list: Value = serde_json::from_str(&node.ok(&["ps", "shop", "-o", "json"])?)?;
+    let all = list.get("items").unwrap_or(&list).as_array().cloned().unwrap_or_default();
+    Ok(all.into_iter().filter(|it| it["memberSet"] == "db").collect())
+}
+
+fn eventually(what: &str, check: impl Fn() -> Result<String>, expected: &str) -> Result<()> {
+    wait(what, LIMIT, || match check() {
+        Ok(text) if text.contains(expected) => Ok(()),
+        other => Err(format!("{other:?}")),
+    })
+}
+
+fn elect(node: &Client, index: u32) -> Result<()> {
+    sh(node, CLIENT, &format!("redis-cli -h shop-db-{index} replicaof no one"))?;
+    let identity =
+        sh(node, CLIENT, &format!("redis-cli -h shop-db-{index} info server | grep run_id"))?;
+    let ask = || sh(node, CLIENT, "timeout 3 redis-cli -h db info server");
+    eventually("the name to lead to the primary", ask, identity.trim())
+}
+
+#[test]
+fn clients_follow_the_primary_and_members_stop_in_turn() -> Result<()> {
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    rig.hosts().iter().try_for_each(|host| host.image("redis"))?;
+    let cluster = Cluster::form(&rig, "")?;
+    let node = &cluster[1];
+    let laptop = Developer::new(&rig[1], &smr_binary()?, node)?;
+
+    laptop.write("compose.yaml", &project(1))?;
+    laptop.ok(APPLY)?;
+    let mut hosts: Vec<u32> = cluster.running("shop-db-")?.into_iter().map(|it| it.1).collect();
+    let [first, second, _] = hosts[..] else { panic!("{hosts:?}") };
+    hosts.sort_unstable();
+    assert_eq!(hosts, [1, 2, 3]);
+    assert!(sh(node, CLIENT, "timeout 2 redis-cli -h db ping").is_err(), "a follower has answered");
+
+    // A client that only waits must learn that its server is no longer the primary.
+    elect(node, 1)?;
+    sh(node, CLIENT, "(redis-cli -h db subscribe news; echo ended) >/tmp/idle 2>&1 &")?;
+    eventually("the subscriber", || sh(node, CLIENT, "redis-cli -h db pubsub channels"), "news")?;
+    sh(node, CLIENT, "redis-cli -h shop-db-1 replicaof shop-db-2 6379")?;
+    elect(node, 2)?;
+    eventually("the reset", || sh(node, CLIENT, "cat /tmp/idle"), "ended")?;
+    assert_eq!(node.ok(&["ps", "shop"])?.matches("primary").count(), 1);
+
+    laptop.write("compose.yaml", &project(2))?;
+    laptop.ok(APPLY)?;
+    let mut replaced = members(node)?;
+    replaced.sort_by_key(|it| it["startedAt"].as_str().map(str::to_owned));
+    let order: Vec<_> = replaced.iter().map(|it| it["key"]["index"].as_u64()).collect();
+    assert_eq!(order, [1, 3, 2].map(Some), "the primary is last");
+
+    // While the first member is away, nothing takes the second without `--force`.
+    let address = sh(node, "shop/shop-db-3", "nslookup -type=a shop-db-1 | grep -A1 Name")?;
+    node.ok(&["node", "drain", &format!("n{first}"), "--stop", "--wait"])?;
+    cluster.wait_running("the first member to stop", "shop-db-", LIMIT, |it| it.len() == 2)?;
+    assert_eq!(sh(node, "shop/shop-db-3", "nslookup -type=a shop-db-1 | grep -A1 Name")?, address);
+
+    let drain = format!("smrctl node drain n{second} --stop --wait");
+    for command in [&format!("{drain} --timeout 10s"), "smrctl restart shop/shop-db-2"] {
+        let refused = laptop.run(command)?;
+        assert!(
+            refused.stderr.contains("shop-db-1") && refused.stderr.contains("--force"),
+            "{refused:?}"
+        );
+    }
+    assert_eq!(cluster.running("shop-db-")?.len(), 2);
+
+    laptop.ok(&format!("{drain} --force"))?;
+    cluster.wait_running("the second member to stop", "shop-db-", LIMIT, |it| it.len() == 1)?;
+    Ok(())
+}
+
+#[test]
+fn members_share_a_single_node_with_a_volume_each() -> Result<()> {
+    let Some(rig) = Rig::require(1) else { return Ok(()) };
+    rig[1].image("redis")?;
+    let cluster = Cluster::form(&rig, "")?;
+    let node = &cluster[1];
+    let laptop = Developer::new(&rig[1], &smr_binary()?, node)?;
+
+    laptop.write("compose.yaml", &project(1))?;
+    let applied = laptop.ok(APPLY)?;
+    assert!(applied.stderr.contains("some share a node"), "{applied:?}");
+    sh(node, "shop/shop-db-1", "touch /data/own")?;
+    assert!(sh(node, "shop/shop-db-2", "ls /data/own").is_err());
+
+    // The volumes keep their names without the field, and go with the project.
+    laptop.ok(&format!("sed -i /x-members/d compose.yaml; {APPLY}"))?;
+    sh(node, "shop/shop-db-1", "ls /data/own")?;
+    laptop.ok("smrctl remove . --volumes --wait")?;
+    let volumes = rig[1].docker_cli().args(["volume", "ls", "-q"]).output()?;
+    assert_eq!(String::from_utf8_lossy(&volumes.stdout).trim(), "");
+    Ok(())
+}
