@@ -7,10 +7,10 @@ use jiff::SignedDuration;
 use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, NODE_SETTINGS, STATUSES};
 use smr_model::{
     Availability, CopyState, JobProgress, JobRunState, Mask, MoveTask, NodeSettings, ReplicaKey,
-    Task,
+    StopCause, Task,
 };
 
-use super::moves::sent_by;
+use super::{StopTime, moves::sent_by};
 use crate::{
     plan::{Plan, PlanError, Result, refused, unless_refused},
     rows::StoredRun,
@@ -73,17 +73,22 @@ impl Plan<'_> {
             if in_motion.iter().any(|other| is_sibling(other, members)) {
                 continue;
             }
-            let checked = match self.unready_sibling(members)? {
+            let awaited = if settings.forces_members {
+                None
+            } else {
+                self.awaited_replica(members, is_power_off, &just_moved)?
+            };
+            let checked = match awaited {
                 None => self.check_move(&members[0], *target),
-                Some(sibling) if just_moved.contains(&sibling) => continue,
-                // The power-off would stop it for longer.
-                Some(_) if is_power_off => self.check_move(&members[0], *target),
+                Some(sibling) if just_moved.contains(&sibling) || in_motion.contains(&sibling) => {
+                    continue;
+                }
                 Some(sibling) => refused(
                     format!(
                         "{} is not ready, and the move would stop another replica",
                         sibling.generated_name()
                     ),
-                    "drain again once it is ready, or accept that with `smrctl volume move`",
+                    "drain again once it is ready, or accept that with `--force`",
                 ),
             };
             return match checked {
@@ -153,6 +158,23 @@ impl Plan<'_> {
             list.extend(copies.into_iter().flat_map(|it| it.copy.set.members).map(|it| it.key));
         }
         Ok((in_motion, just_moved))
+    }
+
+    /// Returns the replica that must be ready before these are stopped for a move.
+    fn awaited_replica(
+        &mut self,
+        replicas: &Members,
+        is_power_off: bool,
+        just_moved: &Members,
+    ) -> Result<Option<ReplicaKey>> {
+        for replica in replicas {
+            let missing = self.missing_member(replica, StopCause::Drain, StopTime::AfterCopy)?;
+            if missing.is_some() {
+                return Ok(missing);
+            }
+        }
+        // A power-off would stop them for longer than the move does.
+        Ok(self.unready_sibling(replicas)?.filter(|it| !is_power_off || just_moved.contains(it)))
     }
 
     /// Returns another replica of a member's object that should serve and does not, while the member does.
