@@ -10,6 +10,7 @@ pub(crate) mod members;
 pub(crate) mod neighbours;
 pub(crate) mod owners;
 pub(crate) mod replaced_mounts;
+pub(crate) mod schedules;
 pub(crate) mod second_project;
 pub(crate) mod socket_roles;
 pub(crate) mod standby_notes;

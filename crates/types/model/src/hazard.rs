@@ -18,7 +18,6 @@ use crate::{
     own_names::{NamePlace, RENAME_LABEL, label_mistake},
     port_ranges,
     schedule::pipes::has_unchecked_pipe,
-    schedule::{CalendarError, DataJob},
     spec::{
         BackupMode, ContainersSpec, Port, Route, SpreadKind, Strategy, UpdateOrder, Volume,
         VolumeType,
@@ -51,7 +50,6 @@ enum Cause {
     SubPath { mount_point: String },
     HostPathOfTmpfs { mount_point: String },
     UrlBesideCommand,
-    UnreadSchedule { cron: String },
     UnreadLabel { label: String },
     Nodes,
     AgentsOfUniform,
@@ -65,10 +63,6 @@ enum Cause {
 impl Hazard {
     /// The kinds whose objects can have one.
     pub const KINDS: [Kind; 3] = [Kind::Containers, Kind::Httpauth, Kind::Backuptarget];
-
-    pub(crate) fn is_invalid_too(&self) -> bool {
-        matches!(self.cause, Cause::UnreadSchedule { .. })
-    }
 
     /// Returns whether it is none of these hazards of the stored object.
     pub fn is_new(&self, stored: &[Self]) -> bool {
@@ -89,7 +83,6 @@ pub fn hazards(definition: &Definition) -> Vec<Hazard> {
             found.check_labels(spec);
             found.check_placement(spec);
             found.check_probes(spec);
-            found.check_schedules(spec);
             found.check_database(spec);
             found.check_mounts(spec, "spec");
             if let Some(init) = init {
@@ -177,29 +170,6 @@ impl Hazards {
     ) {
         let message = crate::visible::escape_invisible(message.as_ref());
         self.0.push(Hazard { cause, path: path.into(), message, hint });
-    }
-
-    /// Earlier releases have stored malformed expressions, and guessed their meaning.
-    fn check_schedules(&mut self, spec: &ContainersSpec) {
-        let mut all = Vec::new();
-        all.extend(spec.schedule.clone().map(|it| ("spec.schedule.cron".to_owned(), it)));
-        for (index, job) in spec.jobs.iter().enumerate() {
-            all.push((format!("spec.jobs[{index}].cron"), job.schedule.clone()));
-        }
-        for (job, field) in [(DataJob::Backup, "schedule"), (DataJob::Check, "check.schedule")] {
-            let schedule = spec.backup.as_ref().map(|it| it.schedule_of(job, ""));
-            all.extend(schedule.map(|it| (format!("spec.backup.{field}"), it)));
-        }
-
-        for (path, schedule) in all {
-            if (1..=crate::validate::MAX_CRON_BYTES).contains(&schedule.cron.len())
-                && matches!(schedule.calendar(), Err(CalendarError::Cron(_)))
-            {
-                let message = format!("`{}` is not a schedule, so it never runs", schedule.cron);
-                let hint = "write minute, hour, day, month and weekday, such as `30 2 * * 1-5`";
-                self.add(Cause::UnreadSchedule { cron: schedule.cron }, path, message, hint);
-            }
-        }
     }
 
     fn check_backup(&mut self, spec: &ContainersSpec) {
@@ -562,17 +532,6 @@ mod tests {
         }
         for exclude in ["*.tmp", "*/*", "/cache/*", ".", "?", "* !*.db"] {
             assert!(!is_hazard(exclude), "{exclude}");
-        }
-    }
-
-    #[test]
-    fn a_stored_schedule_that_cannot_be_read_is_a_hazard() {
-        for (cron, count) in [("0 0 5, * *", 1), ("0 0 5 * *", 0)] {
-            let mut definition = service(json!([]));
-            let Spec::Containers(spec, _) = &mut definition.spec else { unreachable!() };
-            spec.schedule =
-                Some(crate::spec::Schedule { cron: cron.to_owned(), ..Default::default() });
-            assert_eq!(hazards(&definition).len(), count, "{cron}");
         }
     }
 

@@ -6,6 +6,7 @@
 //! Invariant: all nodes compute the same due times, because the time zones are part of the binary.
 
 mod backup;
+mod expression;
 mod operation;
 pub(crate) mod pipes;
 mod project;

@@ -19,7 +19,6 @@ mod schedules;
 
 pub use self::budget::RequestBudget;
 pub(crate) use self::routes::MAX_ROUTES;
-pub(crate) use self::schedules::MAX_CRON_BYTES;
 use crate::{
     definition::{Definition, Spec},
     issue::{Problem, Severity},

@@ -96,3 +96,31 @@ async fn a_patch_with_an_octal_mode_as_a_decimal_number_is_refused() {
     assert!(error.to_string().contains("600 is the file mode 01130"), "{error}");
     it.objects().patch(&key(), &patch(json!("0600")), false, &kim()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_stored_malformed_schedule_is_no_problem_and_applies_again_but_a_new_one_is_refused() {
+    let backup = json!({"to": "g/target", "schedule": "0 0 5, * *"});
+    let volumes = json!([{"type": "volume", "name": "data", "mountPoint": "/data"}]);
+    let it = stored_with(&json!({"backup": backup, "volumes": volumes})).await;
+    assert!(it.objects().stored_hazards().unwrap().is_empty());
+
+    let mut file = it.objects().get(&key(), true).await.unwrap().definition;
+    let again = it.objects().apply(&file.to_string(), "t", false, &kim()).await.unwrap();
+    assert_eq!(again.results[0].action, smr_wire::ApplyAction::Unchanged);
+    assert!(again.warnings.iter().any(|it| it.message.contains("as `0 0 5 * *`")), "{again:?}");
+    it.objects().patch(&key(), &json!({"spec": {"replicas": 2}}), false, &kim()).await.unwrap();
+
+    for change in [
+        json!({"backup": {"schedule": "0 0 6, * *"}}),
+        json!({"backup": {"check": {"schedule": "0 0 6, * *"}}}),
+        json!({"jobs": [{"name": "a", "command": ["a"], "cron": "0 0 6, * *"}]}),
+    ] {
+        let patch = json!({"spec": change});
+        let error = it.objects().patch(&key(), &patch, false, &kim()).await.unwrap_err();
+        assert!(format!("{error:?}").contains("write `0 0 6 * *`"), "{error:?}");
+    }
+
+    file["meta"]["name"] = "other".into();
+    let error = it.objects().apply(&file.to_string(), "t", false, &kim()).await.unwrap_err();
+    assert!(error.to_string().contains("is malformed"), "{error}");
+}

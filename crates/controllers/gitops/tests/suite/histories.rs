@@ -112,3 +112,38 @@ async fn an_applied_commit_is_not_reapplied_when_its_translation_changes() {
     it.apply(&configuration("a", "by hand")).await;
     it.wait_values(&[("a", "new")]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_malformed_schedule_that_an_earlier_release_has_synced_stays_in_sync() {
+    let Some(it) = Fixture::new().await else { return };
+    let job = |tag: &str, cron: &str| {
+        format!(
+            "kind: containers\nmeta: {{group: g, name: job}}\nspec: {{image: i, tag: '{tag}', schedule: '{cron}'}}\n"
+        )
+    };
+    let repository = it.server.repository("cron").unwrap();
+    repository.commit("First", &[("a.yaml", &job("1", "0 0 5 * *"))]).unwrap();
+    it.apply(&format!(
+        "kind: gitops\nmeta: {{group: g, name: app}}\nspec:\n  repoURL: file://{}\n  automaticSync: true\n",
+        repository.bare().display()
+    ))
+    .await;
+    it.refresh("app").await;
+
+    repository.commit("Second", &[("a.yaml", &job("1", "0 0 5, * *"))]).unwrap();
+    let status = it.refresh("app").await;
+    assert!(format!("{status:?}").contains("is malformed"), "{status:?}");
+
+    // As an earlier release has stored it.
+    let key = smr_model::ObjectKey::new(Kind::Containers, "g", "job");
+    let row = it.control.raw_row(&smr_keyspace::OBJECTS.key(&key)).unwrap().unwrap();
+    let record = String::from_utf8(row.value).unwrap().replace("0 0 5 * *", "0 0 5, * *");
+    it.control.store().put(row.key, record.into_bytes()).await.unwrap();
+
+    for (tag, generation) in [("1", 1), ("2", 2)] {
+        repository.commit(tag, &[("a.yaml", &job(tag, "0 0 5, * *")), ("README", tag)]).unwrap();
+        let status = it.refresh("app").await;
+        assert_eq!(status.state, GitopsState::InSync, "{status:?}");
+        assert_eq!(it.control.object(&key).await.unwrap().unwrap().generation, generation);
+    }
+}

@@ -144,6 +144,7 @@ impl Planner<'_> {
             self.check_volume_change(wanted, *stored)?;
         }
         self.refuse_new_hazards(&replacements)?;
+        let schedule_warnings = crate::checks::schedules::check_schedules(&replacements)?;
 
         let of_project = (!apply.compose.projects.is_empty()).then_some(omitted);
         let mut admission = self.admit_ingress_without(&replacements, leaving, of_project)?;
@@ -202,7 +203,7 @@ impl Planner<'_> {
                 is_service,
             )?);
         }
-        warnings.extend(volume_warnings);
+        warnings.extend(volume_warnings.into_iter().chain(schedule_warnings));
 
         let affected = request.affected.into_keys().collect();
         Ok(ObjectPlan { parts, results, warnings, displaced: admission.displaced, affected })

@@ -96,9 +96,7 @@ pub(super) fn read(node: &Node, number: usize, report: &mut Reporter) -> Option<
 fn find_problems(definition: &Definition, report: &mut Reporter) -> Vec<Problem> {
     let mut problems = validate_within(definition, &mut report.budget);
     if report.purpose == Purpose::Apply {
-        let mut hazards = hazards(definition);
-        hazards.retain(|hazard| !hazard.is_invalid_too());
-        problems.extend(hazards.into_iter().map(|hazard| Problem {
+        problems.extend(hazards(definition).into_iter().map(|hazard| Problem {
             severity: Severity::Error,
             path: hazard.path,
             message: hazard.message,

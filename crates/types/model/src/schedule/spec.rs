@@ -1,9 +1,6 @@
 //! When a job runs.
 
-use croner::{
-    Cron,
-    parser::{CronParser, Seconds, Year},
-};
+use croner::Cron;
 use jiff::{
     Timestamp,
     tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase},
@@ -12,6 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use smr_values::quantity::GoDuration;
+
+use super::{DataJob, expression};
+use crate::spec::ContainersSpec;
 
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -133,12 +133,8 @@ impl Schedule {
         if let Some(interval) = self.interval {
             return Ok(Calendar(DueTimes::Every(interval.as_secs().max(1) as i64)));
         }
-        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed);
-        let cron = parser
-            .sloppy_ranges(true)
-            .build()
-            .parse(&self.cron)
-            .map_err(|it| CalendarError::Cron(it.to_string()))?;
+        let cron =
+            expression::parse(&self.cron).map_err(|it| CalendarError::Cron(it.to_string()))?;
         let zone = match self.time_zone.as_str() {
             "" => TimeZone::UTC,
             name => TimeZoneDatabase::bundled().get(name).map_err(|_| CalendarError::TimeZone)?,
@@ -149,9 +145,30 @@ impl Schedule {
         Ok(Calendar(times(Box::new(cron), zone)))
     }
 
+    /// Returns how to write `cron`, if it is malformed and runs as earlier releases have read it.
+    pub fn correction(&self) -> Option<String> {
+        expression::correction(&self.cron)
+    }
+
     /// Returns the number of finished runs to keep.
     pub fn history_length(&self) -> usize {
         self.history.unwrap_or(10) as usize
+    }
+}
+
+impl ContainersSpec {
+    /// Returns the schedules that have a cron expression, each with the path of that field.
+    pub fn cron_fields(&self) -> Vec<(String, Schedule)> {
+        let mut all = Vec::new();
+        all.extend(self.schedule.clone().map(|it| ("spec.schedule.cron".to_owned(), it)));
+        for (index, job) in self.jobs.iter().enumerate() {
+            all.push((format!("spec.jobs[{index}].cron"), job.schedule.clone()));
+        }
+        for (job, field) in [(DataJob::Backup, "schedule"), (DataJob::Check, "check.schedule")] {
+            let schedule = self.backup.as_ref().map(|it| it.schedule_of(job, ""));
+            all.extend(schedule.map(|it| (format!("spec.backup.{field}"), it)));
+        }
+        all
     }
 }
 

@@ -14,7 +14,7 @@ use crate::spec::{
 /// The runs of one due time are created in one transaction.
 const MAX_REPLICAS: u32 = 100;
 const MAX_JOBS: usize = 32;
-pub(crate) const MAX_CRON_BYTES: usize = 256;
+const MAX_CRON_BYTES: usize = 256;
 const MAX_RETRIES: u32 = 10;
 const MAX_HISTORY: u32 = 100;
 

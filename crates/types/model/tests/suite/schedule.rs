@@ -47,6 +47,49 @@ fn a_fixed_time_runs_once_across_a_clock_change_and_an_interval_follows_real_tim
     }
 }
 
+/// The days are those that the library of 0.6 has computed.
+#[test]
+fn a_malformed_expression_keeps_its_times_and_has_a_correction_with_the_same() {
+    for (cron, correction, days) in [
+        ("0 0 5, * *", Some("0 0 5 * *"), "05 05 05"),
+        (",0 0,, 5,,7 * ?", Some("0 0 5,7 * ?"), "05 07 05"),
+        ("0 0 * * jan", Some("0 0 * * 1"), "05 12 19"),
+        ("sun 0 fri * *", Some("0 0 5 * *"), "05 05 05"),
+        ("0 0 * * SUN6", Some("0 0 * * 06"), "03 10 17"),
+        ("0 0 * * */FRI", Some("0 0 * * */5"), "02 04 09"),
+        ("0 0 * * SUN-SUN", Some("0 0 * * 0-7"), "02 03 04"),
+        ("0 0 17W5 * *", Some("0 0 17W * *"), "16 17 17"),
+        ("0 0 L,LW * *", Some("0 0 LW * *"), "30 27 31"),
+        ("0 0 * * 5#2L", Some("0 0 * * 5#L"), "30 27 27"),
+        ("0 0 * * 5LL", Some("0 0 * * 5#L"), "30 27 27"),
+        ("0 0 * * 1,L", Some("0 0 * * 1"), "05 12 19"),
+        ("0 0 * * 6-7#L", Some("0 0 * * 6-6#L"), "31 28 28"),
+        ("0 0 9 * 7L", Some("0 0 9 * *"), "09 09 09"),
+        ("0 0 , * MON", Some("0 0 * * 1"), "05 12 19"),
+        ("0 0 * * 5/2", None, "02 04 09"),
+        ("0 0 * * fri/2", None, "02 04 09"),
+        ("0 0 * JAN sat-sun", None, "03 04 10"),
+        ("0 0 * * FRIL", None, "30 27 27"),
+        ("0 0 13 * +5", None, "13 13 13"),
+    ] {
+        let schedule = |cron: &str| Schedule { cron: cron.to_owned(), ..Schedule::default() };
+        assert_eq!(schedule(cron).correction().as_deref(), correction, "{cron}");
+
+        let expected = days.replace(' ', " 00:00, ") + " 00:00";
+        for form in [Some(cron), correction].into_iter().flatten() {
+            assert_eq!(due(form, "", "2026-01-01T00:00Z"), expected, "{form}");
+        }
+        assert_eq!(correction.and_then(|it| schedule(it).correction()), None, "{cron}");
+    }
+}
+
+#[test]
+fn an_expression_that_no_release_has_run_is_invalid() {
+    for cron in ["0 , * * *", "0 0 * * L", "0 0 1 * +", "0 0 , * *", "*, 0 * * *", "0 0 1Wx * *"] {
+        assert!(parse_fields(&format!("schedule: '{cron}'")).has_errors(), "{cron}");
+    }
+}
+
 fn parse_fields(fields: &str) -> smr_model::Parsed {
     let text = format!(
         "kind: containers\nmeta: {{group: g, name: n}}\nspec: {{image: i, tag: t, {fields}}}"
