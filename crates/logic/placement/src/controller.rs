@@ -398,6 +398,7 @@ impl Controller {
                 // Rollouts depend only on whether nodes are reachable, not on their statuses.
                 if !NODES.contains(key) {
                     self.mark_outgrown_on(id);
+                    self.mark_migrations_on(id);
                     let rolling = self.objects.iter().filter(|(_, it)| it.is_rolling);
                     for object in rolling.map(|(object, _)| object.clone()).collect::<Vec<_>>() {
                         self.mark(object, Scope::Rollout);

@@ -284,6 +284,10 @@ impl Controller {
             let failed_on = failing_on
                 .filter(|_| is_node_to_blame)
                 .map(|node| self.start_failures.observe(name, *index, node, now));
+            // To the scheduler, a lost run is one that must not be repeated.
+            let reason_to_stay = self.reason_to_stay(name, object, *index, generation);
+            let is_lost = reason_to_stay.is_some();
+            results.blocked_reasons.extend(reason_to_stay.map(|reason| (*index, reason)));
             replicas.push(Replica {
                 index: *index,
                 node: assignment.node.filter(|_| !is_elsewhere),
@@ -295,7 +299,8 @@ impl Controller {
                 data_on,
                 blocked_reason,
                 creates_volumes,
-                done: assignment.node.is_some_and(|it| object.is_done(*index, it, generation)),
+                done: is_lost
+                    || assignment.node.is_some_and(|it| object.is_done(*index, it, generation)),
                 is_ready: status.is_some_and(|it| it.rollout.ready),
                 kept: status.and_then(|it| it.kept),
                 image_platforms: own_platforms(generation),

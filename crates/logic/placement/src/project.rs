@@ -7,6 +7,7 @@
 
 mod advance;
 mod driver;
+mod lost_runs;
 mod plan;
 mod succession;
 

@@ -125,10 +125,11 @@ impl Controller {
             (Replicas::Starting, _) if self.is_succeeding(name) => {
                 return Some(self.judge_succession(name, object, current, now));
             }
-            (Replicas::Starting, _) => ReleaseStatus::new(
-                ReleaseState::Progressing,
-                object.member_wait.as_deref().unwrap_or_default(),
-            ),
+            (Replicas::Starting, _) => {
+                let why = self.lost_run(name, object).map(|run| run.message());
+                let why = why.or_else(|| object.member_wait.clone());
+                ReleaseStatus::new(ReleaseState::Progressing, why.unwrap_or_default())
+            }
         };
         Some((status, None))
     }

@@ -1,5 +1,7 @@
 //! Releases of whole projects: real applies and a real leader, with agents that only report.
 
+mod lost_steps;
+
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},

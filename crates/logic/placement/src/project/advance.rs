@@ -1,8 +1,12 @@
 //! Carries out a release: opens its gates, swaps orphans for their successors, and judges it.
 
+use std::cell::OnceCell;
+
 use smr_model::{
     Gate, Kind, ObjectKey, Orphan, ProjectRelease, ReleaseState, ReleaseStatus, ServiceKey,
 };
+
+use super::lost_runs::LostRun;
 
 /// Why the new generation of a service does not start.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,10 +43,12 @@ pub(super) struct ServiceFacts {
     pub(super) is_settled: bool,
     /// Whether all its replicas have completed.
     pub(super) has_completed: bool,
-    /// Whether a container of an earlier generation runs.
+    /// Whether it is a step or a migration, and a container of an earlier generation may run.
     pub(super) runs_previous: bool,
-    /// Whether a container of any generation runs.
+    /// The same for any generation.
     pub(super) is_running: bool,
+    /// The run of a step or migration whose node is down.
+    pub(super) lost_run: Option<LostRun>,
     /// The service that a step follows, if the step finds no node until that has its new placement.
     pub(super) awaits_placement_of: Option<String>,
     /// Whether any of its containers may exist. Nodes that are down cannot report a stop, and do not count.
@@ -78,6 +84,8 @@ pub(super) struct Progress<'a> {
     pub(super) relies_on: &'a dyn Fn(&str, &ObjectKey) -> bool,
     /// Finds a step that has left the project, and still runs.
     pub(super) running_former_step: &'a dyn Fn() -> Option<String>,
+    /// The wait for a step whose node is down, once it has been looked for.
+    pub(super) lost_step: OnceCell<Option<GateState>>,
 }
 
 impl Progress<'_> {
@@ -202,16 +210,43 @@ impl Progress<'_> {
         });
 
         state.or_else(|| {
-            let job = format!("{}/{}", self.group, (self.running_former_step)()?);
-            Some(GateState::Waiting(format!(
+            let former = (self.running_former_step)()?;
+            let job = format!("{}/{former}", self.group);
+            self.lost_run_state(&former).or(Some(GateState::Waiting(format!(
                 "waiting for `{job}` of an earlier release to end; `smrctl stop {job}` cancels it"
-            )))
+            ))))
         })
     }
 
     fn waiting_for(&self, name: &str) -> GateState {
-        let goal = if self.release.steps.contains(name) { " to complete" } else { "" };
-        GateState::Waiting(format!("waiting for `{}/{name}`{goal}", self.group))
+        let is_step = self.release.steps.contains(name);
+
+        // All steps wait behind one that is lost, and only a user may end that. So everybody names it.
+        let lost = if is_step {
+            let find = || {
+                let former = (self.running_former_step)();
+                self.release.steps.iter().chain(&former).find_map(|step| self.lost_run_state(step))
+            };
+            self.lost_step.get_or_init(find).clone()
+        } else {
+            self.lost_run_state(name)
+        };
+        lost.unwrap_or_else(|| {
+            let goal = if is_step { " to complete" } else { "" };
+            GateState::Waiting(format!("waiting for `{}/{name}`{goal}", self.group))
+        })
+    }
+
+    fn lost_run_state(&self, name: &str) -> Option<GateState> {
+        let facts = self.service(name)?;
+        let is_given_up = facts.runs_previous && self.is_cancelled(name, &facts);
+
+        facts.lost_run.filter(|_| !is_given_up).map(|run| GateState::Waiting(run.message()))
+    }
+
+    /// Returns whether a user has restarted a job since this release, which cancels its previous run.
+    fn is_cancelled(&self, name: &str, facts: &ServiceFacts) -> bool {
+        facts.is_restart && self.release.services.get(name).is_some_and(|it| facts.generation > *it)
     }
 
     fn steps_state(&self) -> Option<GateState> {
@@ -261,15 +296,14 @@ impl Progress<'_> {
     /// A migration that is cut off can leave half of a schema, so only a user may cancel one.
     fn previous_run_state(&self, name: &str) -> Option<GateState> {
         let facts = self.service(name)?;
-        let is_cancelled =
-            facts.is_restart && Some(&facts.generation) > self.release.services.get(name);
+        if !facts.runs_previous || self.is_cancelled(name, &facts) {
+            return None;
+        }
 
-        (facts.runs_previous && !is_cancelled).then(|| {
-            let job = format!("{}/{name}", self.group);
-            GateState::Waiting(format!(
-                "waiting for the previous run of `{job}` to end; `smrctl restart {job}` cancels that run"
-            ))
-        })
+        let job = format!("{}/{name}", self.group);
+        self.lost_run_state(name).or(Some(GateState::Waiting(format!(
+            "waiting for the previous run of `{job}` to end; `smrctl restart {job}` cancels that run"
+        ))))
     }
 
     /// Returns the release as it should be stored now.

@@ -1,6 +1,6 @@
 //! Connects releases to the controller's cache of services.
 
-use std::collections::BTreeMap;
+use std::{cell::OnceCell, collections::BTreeMap};
 
 use smr_keyspace::Row;
 use smr_model::{
@@ -179,12 +179,14 @@ impl Controller {
             claim: &claim,
             relies_on: &relies_on,
             running_former_step: &running_former_step,
+            lost_step: OnceCell::new(),
         }))
     }
 
     fn facts(&self, object: &Object) -> Option<ServiceFacts> {
         let current = object.current()?;
         let Spec::Containers(spec, _) = &current.definition.spec else { return None };
+        let name = current.definition.key().service();
 
         let statuses = || {
             object.own_assignments().map(|(index, (assignment, _))| {
@@ -196,14 +198,9 @@ impl Controller {
                 status.generation == current.generation && status.state == ReplicaState::Completed
             })
         });
-        let running = statuses().filter_map(|(assignment, status)| {
-            let is_running = status.is_some_and(|status| {
-                matches!(status.state, ReplicaState::Start | ReplicaState::Running)
-                    || status.state.awaits_readiness()
-            });
-            let is_reachable = assignment.node.is_some_and(|node| self.nodes.is_reachable(node));
-            (is_running && is_reachable).then_some(assignment.generation)
-        });
+        let running =
+            object.own_assignments().filter(|(index, _)| self.may_run(&name, object, **index));
+        let running = running.map(|(_, (assignment, _))| assignment.generation);
         let oldest_running = running.min();
 
         let is_placed =
@@ -216,8 +213,7 @@ impl Controller {
             .filter(|_| lacks_node && current.definition.step_of().is_some())
             .and_then(|placement| placement.affinity.first()?.rsplit('/').next());
 
-        let meta = &current.definition.meta;
-        let is_monitored = self.monitored.contains_key(&ServiceKey::new(&meta.group, &meta.name));
+        let is_monitored = self.monitored.contains_key(&name);
 
         Some(ServiceFacts {
             is_settled: object.verdict.status.state.is_up() && !is_monitored,
@@ -230,6 +226,7 @@ impl Controller {
             has_completed: has_completed && statuses().next().is_some(),
             runs_previous: oldest_running.is_some_and(|it| it < current.generation),
             is_running: oldest_running.is_some(),
+            lost_run: self.lost_run(&name, object),
             has_reachable_replicas: is_placed || is_reported,
             awaits_placement_of: followed.map(str::to_owned),
         })
