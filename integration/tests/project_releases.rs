@@ -201,3 +201,31 @@ fn a_wait_outlasts_an_auth_server_that_listens_late() -> Result<()> {
         shop.serves("80/hosts", "localhost")
     })
 }
+
+#[test]
+fn no_source_of_another_application_replaces_or_removes_a_project_of_the_same_name() -> Result<()> {
+    with_shop(|shop| {
+        for (name, service) in [("blog", "posts"), ("wiki", "pages")] {
+            shop.developer.ok(&format!(
+                "mkdir -p {name}/deploy && cd {name}
+                 echo 'services: {{{service}: {{{IDLE}}}}}' >deploy/compose.yaml
+                 tar czf ../{name}.tgz deploy"
+            ))?;
+        }
+        let other = "kind: configuration\nmeta: {group: other, name: a}\nspec: {data: {a: b}}\n";
+        shop.developer.write("other.yaml", other)?;
+        shop.developer.ok("smrctl apply blog.tgz; cp blog.tgz blog-2.tgz; mkdir deploy")?;
+
+        for source in ["wiki.tgz", "wiki/deploy other.yaml", "- <../wiki/deploy/compose.yaml"] {
+            let enter = if source.starts_with('-') { "cd deploy;" } else { "" };
+            shop.fails(&format!("{enter} smrctl apply {source}"), "lacks its service `posts`")?;
+            shop.fails(&format!("{enter} smrctl remove --volumes {source}"), "the project's data")?;
+        }
+
+        // The same application may arrive in any way.
+        shop.developer.ok("smrctl apply blog-2.tgz; smrctl apply blog/deploy other.yaml
+             (cd deploy; smrctl apply - <../blog/deploy/compose.yaml)
+             smrctl remove --volumes blog.tgz")?;
+        Ok(())
+    })
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use smr_control::{Actor, ApplyRequest, read_definitions};
 use smr_git::Tree;
-use smr_model::{Definition, DirectoryMount, VariableUse};
+use smr_model::{Definition, DirectoryMount, ProjectOrigin, VariableUse};
 use smr_registry::Bundle;
 use smr_wire::{ApiError, ApplyQuery, ApplyResponse, Code, PackApply};
 
@@ -45,6 +45,7 @@ impl Gitops {
         let mut wanted: Vec<SourcedDefinition> = definitions.into_iter().map(of_source).collect();
         let mut directories = DirectoryMount::from_comments(&request.documents);
         let mut variables = VariableUse::from_comments(&request.documents);
+        let mut origins = ProjectOrigin::from_comments(&request.documents);
         for pack in request.packs {
             let bundle: Bundle = serde_json::from_value(pack).map_err(|error| {
                 ApiError::new(Code::BadRequest, format!("invalid pack: {error}"))
@@ -65,6 +66,7 @@ impl Gitops {
             self.push_large_files(&read.large_images).await.map_err(Failure::into_api_error)?;
             wanted.extend(read.wanted);
             directories.extend(read.directories);
+            origins.extend(read.origin);
             variables.extend(read.variables.used);
             warnings.extend(read.warnings);
         }
@@ -79,6 +81,7 @@ impl Gitops {
         let mut request =
             smr_control::with_query(ApplyRequest::parsed(Vec::new(), warnings), query)?;
         request.compose.directories = directories;
+        request.compose.origins = origins;
         request.compose.variables = variables;
         for sourced in wanted {
             let compose = &mut request.compose;

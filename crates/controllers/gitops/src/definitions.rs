@@ -52,6 +52,8 @@ pub(crate) struct LoadedDefinitions {
     pub(crate) notes: Vec<String>,
     /// Whether they are a Compose project that is named after its directory.
     pub(crate) is_name_derived: bool,
+    /// The origin of a Compose project. Its place is unknown.
+    pub(crate) origin: Option<smr_model::ProjectOrigin>,
     /// The relative directories that a Compose project mounts.
     pub(crate) directories: Vec<DirectoryMount>,
     /// Those that overlap with a submodule.
@@ -205,6 +207,7 @@ fn read_tree(
         warnings: found.warnings.into_iter().map(|it| Warning { message: redact(it) }).collect(),
         notes: found.notes.into_iter().map(redact).collect(),
         is_name_derived: found.is_name_derived,
+        origin: found.sources.iter().find_map(|it| it.origin.as_deref().cloned()),
         directories: found.sources.iter().flat_map(|it| it.directories.clone()).collect(),
         submodules: found.sources.iter().flat_map(|it| submodule_mounts(tree, it)).collect(),
         data: ProjectData::default(),

@@ -170,6 +170,12 @@ fn project(
             .map(Box::new);
         (it.kind, it.name, SourceText { build, directories: it.directories, ..source })
     });
+    let origin = smr_model::ProjectOrigin {
+        project: project.name.clone(),
+        place: String::new(),
+        is_name_derived: project.is_name_derived,
+        inactive: project.inactive.clone(),
+    };
     let mut loaded = LoadedSources {
         objects: sources.clone().map(|(kind, name, _)| (kind.to_owned(), name)).collect(),
         sources: sources.map(|(_, _, source)| source).collect(),
@@ -181,6 +187,10 @@ fn project(
     };
     if let Some(first) = loaded.sources.first_mut() {
         first.variables = Some(Box::new(project.variable_use));
+    }
+    // A removal may leave the volumes out.
+    if let Some(index) = loaded.objects.iter().position(|(kind, _)| kind != "volume") {
+        loaded.sources[index].origin = Some(Box::new(origin));
     }
     Ok(loaded)
 }

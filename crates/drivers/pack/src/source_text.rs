@@ -28,6 +28,8 @@ pub struct SourceText {
     pub large_images: Vec<crate::LargeImage>,
     /// In the first text of a Compose project, how its variables were filled in.
     pub variables: Option<Box<smr_model::VariableUse>>,
+    /// In one text of a Compose project, its origin. The place is unknown until the caller sets it.
+    pub origin: Option<Box<smr_model::ProjectOrigin>>,
 }
 
 impl SourceText {

@@ -356,8 +356,6 @@ struct ApplyInput {
     set: Vec<String>,
     /// Whether the target node is on this machine.
     is_local: bool,
-    /// Where the body comes from, if it is a whole Compose project.
-    origin: String,
 }
 
 impl ApplyInput {
@@ -409,9 +407,7 @@ impl ApplyInput {
             args.sources.iter().cloned().partition(|name| name.starts_with("oci://"));
         if in_registries.is_empty() {
             let body = source::read_all(&others, &options).await?;
-            let first = others.first().filter(|_| body.project.is_some());
-            let origin = first.map(|it| source::origin(it)).unwrap_or_default();
-            return Ok(Self { body, packs: Vec::new(), set: options.set, is_local, origin });
+            return Ok(Self { body, packs: Vec::new(), set: options.set, is_local });
         }
         let (mut packs, mut pieces) = (Vec::new(), Vec::new());
         for name in &in_registries {
@@ -425,13 +421,7 @@ impl ApplyInput {
                 }
             }
         }
-        Ok(Self {
-            body: Body::new(pieces),
-            packs,
-            set: options.set,
-            is_local,
-            origin: String::new(),
-        })
+        Ok(Self { body: Body::new(pieces), packs, set: options.set, is_local })
     }
 }
 
@@ -489,7 +479,7 @@ async fn send(
 impl ApplyInput {
     /// Adds what the query says about the sources.
     fn describe(&self, query: ApplyQuery) -> ApplyQuery {
-        let Self { body, is_local, origin, .. } = self;
+        let Self { body, is_local, .. } = self;
         let project = body.project.is_some();
 
         ApplyQuery {
@@ -498,8 +488,6 @@ impl ApplyInput {
             mounts_here: body.is_project && *is_local,
             project,
             inactive: body.project.as_deref().unwrap_or_default().join(","),
-            origin: origin.clone(),
-            name_derived: body.is_name_derived,
             compose_services: if project { String::new() } else { body.compose_services() },
             ..query
         }

@@ -30,17 +30,10 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         options.refuse_empty_project()?;
     }
     source::refuse_unused_set(&args.sources, &options.set)?;
-    let groups = source::group_by_project(&args.sources);
-    let mut origin = String::new();
-    for group in &groups {
+    for group in source::group_by_project(&args.sources) {
         let name = group[0];
-        match source::read(group, &options).await? {
-            Source::Loaded(more) => {
-                if groups.len() == 1 && more.is_name_derived {
-                    origin = source::origin(name);
-                }
-                pieces.extend(more.sources);
-            }
+        match source::read(&group, &options).await? {
+            Source::Loaded(more) => pieces.extend(more.sources),
             Source::NotAPath if is_project(settings, name).await => projects.push(name),
             Source::NotAPath => keys.push(named_object(settings, name).await?),
         }
@@ -87,7 +80,6 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
             let what = "remove FILE without --volumes";
             crate::features::require_feature(&client, Feature::SafeDefaults, what).await?;
         }
-        let options = DeleteQuery { origin, ..options.clone() };
         responses.push(remove_definitions(settings, &client, &args, pieces, &options).await?);
     }
     for name in projects {

@@ -13,7 +13,7 @@ use std::{
 
 pub(crate) use body::Body;
 pub(crate) use options::{ReadOptions, environment};
-pub(crate) use origin::{git, origin};
+pub(crate) use origin::git;
 use smr_cli_runtime::{
     error::Error,
     temp_dir::{TempDir, private_temp_dir},
@@ -39,6 +39,16 @@ pub(crate) enum Source {
 /// Reads one source, or the Compose files of one project. Packs are rendered with their variables
 /// and Compose files are converted to definitions. Anything else is passed through unchanged.
 pub(crate) async fn read(names: &[&str], options: &ReadOptions) -> Result<Source, Error> {
+    let mut source = read_by_kind(names, options).await?;
+    if let Source::Loaded(loaded) = &mut source {
+        for origin in loaded.sources.iter_mut().flat_map(|piece| &mut piece.origin) {
+            origin.place = origin::place(names[0]);
+        }
+    }
+    Ok(source)
+}
+
+async fn read_by_kind(names: &[&str], options: &ReadOptions) -> Result<Source, Error> {
     let (name, set, now) = (names[0], options.set.as_slice(), options.now);
     if name == "-" {
         return from_text(smr_pack::read_stdin()?, options).await;
@@ -258,7 +268,6 @@ pub(crate) fn is_archive(name: &str) -> bool {
 pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<Body, Error> {
     refuse_unused_set(names, &options.set)?;
     let (mut pieces, mut project) = (Vec::new(), None);
-    let mut is_name_derived = false;
     let groups = group_by_project(names);
     for group in &groups {
         match read(group, options).await? {
@@ -267,7 +276,6 @@ pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<
                 // later count as its orphans.
                 let is_whole = groups.len() == 1 && !loaded.objects.is_empty();
                 project = is_whole.then_some(loaded.inactive);
-                is_name_derived = is_whole && loaded.is_name_derived;
                 pieces.extend(loaded.sources);
             }
             Source::NotAPath => {
@@ -277,7 +285,6 @@ pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<
     }
     let mut body = Body::new(pieces);
     body.project = project;
-    body.is_name_derived = is_name_derived;
     if body.is_empty() {
         return Err(no_definitions(names));
     }

@@ -14,7 +14,7 @@ pub struct ProjectName {
     pub name: String,
     /// Its objects.
     pub objects: BTreeSet<ObjectKey>,
-    /// The repositories or directories that it was applied from, oldest first.
+    /// The places that it was applied from, oldest first. An unknown one is empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub origins: Vec<String>,
 }

@@ -40,6 +40,7 @@ mod ports;
 mod problem_subject;
 mod project_directories;
 mod project_files;
+mod project_origin;
 mod project_variables;
 mod reason;
 mod redact;
@@ -129,6 +130,7 @@ pub use project_files::{
     FileRecord, FileSide, FileSync, KEPT_SUFFIX, LocalFiles, SyncReport, file_digest, is_data_file,
     is_placeholder_file,
 };
+pub use project_origin::ProjectOrigin;
 pub use project_variables::{AppliedVariables, SealedVariables, UnsetVariable, VariableUse};
 pub use quantity::{Bytes, Cpus, GoDuration, QuantityError};
 pub use reason::{Blame, Reason, ReasonCode};

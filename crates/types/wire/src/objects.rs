@@ -127,13 +127,6 @@ pub struct ApplyQuery {
     /// The Git commit of the files, which the release records.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
-    /// With `project`: its repository and the directory in that, or else its path; at most 4096 bytes.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub origin: String,
-    /// With `origin`: the project is named after its directory. It is refused if a project of that name
-    /// has another origin, and would lose a host, a port, a service or an image.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub name_derived: bool,
     /// The `confirmation` of a dry run. The apply is refused if it takes away anything else.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub confirmed: String,
@@ -274,10 +267,6 @@ pub struct DeleteQuery {
     /// refused if another one has its group.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub projects: String,
-    /// Where the files are, if they are one project that is named after its directory. The removal is refused
-    /// if they may be those of another application.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub origin: String,
     /// Also delete the `volume` objects among the documents, and the volumes that only the images of these
     /// `containers` objects declare, with their data. The objects may have been deleted before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -1,13 +1,12 @@
 //! Decodes an apply from the control API's body and query.
 
-use smr_model::{Definition, DirectoryMount, Kind, ObjectKey, ProjectPart, VariableUse};
+use smr_model::{
+    Definition, DirectoryMount, Kind, ObjectKey, ProjectOrigin, ProjectPart, VariableUse,
+};
 use smr_planning::{ApplyRequest, ComposeInput, Home, OrphanPolicy, Precondition};
 use smr_wire::ApplyQuery;
 
 use crate::{Error, images::builds, objects::documents::Documents};
-
-/// The longest path of Linux.
-const MAX_ORIGIN_BYTES: usize = 4096;
 
 /// Splits a parameter that is a list separated by commas.
 pub(crate) fn split_list(list: &str) -> impl Iterator<Item = String> {
@@ -23,6 +22,7 @@ pub fn decode_apply(body: &str, source: &str, query: &ApplyQuery) -> Result<Appl
 
     let mut request = with_query(ApplyRequest::parsed(definitions, warnings), query)?;
     request.compose.directories = DirectoryMount::from_comments(body);
+    request.compose.origins = ProjectOrigin::from_comments(body);
     request.compose.variables = VariableUse::from_comments(body);
     Ok(request)
 }
@@ -43,11 +43,6 @@ pub fn with_query(mut request: ApplyRequest, query: &ApplyQuery) -> Result<Apply
         return Err(Error::Parameter { name: "backup", value: query.backup.clone(), allowed });
     }
 
-    if query.origin.len() > MAX_ORIGIN_BYTES {
-        let value = format!("{} bytes", query.origin.len());
-        let allowed = format!("at most {MAX_ORIGIN_BYTES} bytes");
-        return Err(Error::Parameter { name: "origin", value, allowed });
-    }
     if !query.if_unchanged.is_empty() {
         request.preconditions.push(read_revision(&query.if_unchanged, &request.definitions)?);
     }
@@ -61,8 +56,6 @@ pub fn with_query(mut request: ApplyRequest, query: &ApplyQuery) -> Result<Apply
         is_whole_project: query.project,
         services: services.collect(),
         inactive: split_list(&query.inactive).collect(),
-        origin: query.origin.clone(),
-        is_name_derived: query.name_derived,
         builds: builds::parse(&query.builds)?,
         ..ComposeInput::default()
     };

@@ -1,6 +1,6 @@
 //! Says which way of deploying has a project's name, and checks a name before an apply or removal.
 
-use smr_model::{Definition, Deployment, Kind, ObjectKey, project_group};
+use smr_model::{Definition, Deployment, Kind, ObjectKey, ProjectOrigin, project_group};
 use smr_planning::{deployment_named, is_from_stack};
 use smr_wire::Warning;
 
@@ -25,7 +25,6 @@ impl ProjectsHandle<'_> {
     pub async fn check_project_removal(
         self,
         names: &str,
-        origin: &str,
         with_volumes: bool,
         body: &str,
         source: &str,
@@ -42,9 +41,12 @@ impl ProjectsHandle<'_> {
         let keys = definitions.iter().map(Definition::key).filter(|key| key.kind != Kind::Volume);
         let removed = planner.with_steps(planner.with_pending_orphans(keys.collect())?)?;
 
+        let origins = ProjectOrigin::from_comments(body);
         let mut warnings = Vec::new();
         for name in &names {
-            planner.check_removal_origin(&project_group(name), origin, with_volumes, &all)?;
+            if let Some(origin) = origins.iter().find(|it| it.project == *name) {
+                planner.check_removal_origin(origin, with_volumes, &all)?;
+            }
             for service in planner.services_left_by(&project_group(name), &removed)? {
                 let hint = format!(
                     "`smrctl remove {name}` removes the whole project, and `smrctl remove {service}` that service"

@@ -20,8 +20,6 @@ pub(crate) struct Body {
     /// Set if the body is a whole Compose project: the omitted `containers` objects, whose profiles
     /// are inactive.
     pub project: Option<Vec<String>>,
-    /// Whether that project is named after its directory.
-    pub is_name_derived: bool,
     /// The position of each text. Empty if line numbers need no mapping.
     segments: Vec<Segment>,
 }
@@ -47,25 +45,11 @@ impl Body {
         if pieces.len() == 1 && !is_project && is_as_written(&pieces[0]) {
             let piece = pieces.remove(0);
             let (source, text) = (piece.file, piece.text);
-            return Self {
-                source,
-                text,
-                is_project,
-                project: None,
-                is_name_derived: false,
-                segments: Vec::new(),
-            };
+            return Self { source, text, is_project, project: None, segments: Vec::new() };
         }
         let source = COMBINED_NAME.to_owned();
         let (text, starts) = (String::new(), Vec::new());
-        let mut body = Self {
-            source,
-            text,
-            is_project,
-            project: None,
-            is_name_derived: false,
-            segments: starts,
-        };
+        let mut body = Self { source, text, is_project, project: None, segments: starts };
         let mut line = 1;
         for piece in pieces {
             if !body.text.is_empty() {
@@ -86,6 +70,9 @@ impl Body {
         }
         for used in body.segments.iter().flat_map(|it| &it.piece.variables) {
             body.text.push_str(&used.to_comment());
+        }
+        for origin in body.segments.iter().flat_map(|it| &it.piece.origin) {
+            body.text.push_str(&origin.to_comment());
         }
         body
     }
@@ -221,6 +208,8 @@ mod tests {
         let body = Body::new([vec![written], found.unwrap().sources].concat());
         assert_eq!(body.compose_services(), "shop/app,shop/web");
         assert_eq!(body.projects(), "shop");
+        let origins = smr_model::ProjectOrigin::from_comments(&body.text);
+        assert!(matches!(&origins[..], [it] if it.project == "shop" && !it.is_name_derived));
     }
 
     #[test]

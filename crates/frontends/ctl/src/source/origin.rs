@@ -5,15 +5,40 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Returns the repository with the project's directory in it, or else the path of that directory. Archives
-/// and URLs often carry a version in their name, so they have no origin.
-pub(crate) fn origin(source: &str) -> String {
-    let path = Path::new(if source == "-" { "." } else { source });
-    let path = path.canonicalize().ok().filter(|_| !super::is_archive(source));
-    let Some(path) = path else { return String::new() };
-    let directory = if path.is_dir() { path.as_path() } else { path.parent().unwrap_or(&path) };
+/// Returns the [place](smr_model::ProjectOrigin::place) of a source.
+pub(super) fn place(source: &str) -> String {
+    let place = if source == "-" {
+        std::env::current_dir().ok().and_then(|directory| of_input(&directory))
+    } else if source.starts_with("http://") || source.starts_with("https://") {
+        of_url(source)
+    } else {
+        of_path(source)
+    };
+    place.unwrap_or_default()
+}
 
-    in_repository(directory).unwrap_or_else(|| directory.display().to_string())
+/// A directory holds one project, but may hold the archives of many.
+fn of_path(source: &str) -> Option<String> {
+    let path = Path::new(source).canonicalize().ok()?;
+    let directory = if path.is_dir() { path.as_path() } else { path.parent()? };
+    let place = in_repository(directory).unwrap_or_else(|| directory.display().to_string());
+
+    let archive = path.file_name().filter(|_| path.is_file() && super::is_archive(source));
+    Some(archive.map(|name| format!("{place}/{}", name.display())).unwrap_or(place))
+}
+
+/// Standard input is named after the current directory. That says nothing about it unless it is a project
+/// or in a repository: over SSH, every application arrives in the same home directory.
+fn of_input(directory: &Path) -> Option<String> {
+    in_repository(directory)
+        .or_else(|| smr_pack::is_project(directory).then(|| directory.display().to_string()))
+}
+
+/// The login may be a token, so it is left out. So may a query, but that may also select the application.
+fn of_url(url: &str) -> Option<String> {
+    let (scheme, rest) = url.split('#').next().filter(|it| !it.contains('?'))?.split_once("://")?;
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    Some(format!("{scheme}://{}/{path}", authority.rsplit('@').next()?))
 }
 
 fn in_repository(directory: &Path) -> Option<String> {
@@ -73,14 +98,19 @@ mod tests {
         let checkout = |name: &str, remote: Option<&str>| {
             let (top, directory) = (root.path().join(name), root.path().join(name).join("deploy"));
             std::fs::create_dir_all(&directory).unwrap();
-            std::fs::write(directory.join("compose.yaml"), "").unwrap();
+            std::fs::write(directory.join("compose.yaml"), "services: {}").unwrap();
             git(&top, &["init", "-q"]).expect("git is installed");
             if let Some(url) = remote {
                 git(&top, &["remote", "add", "origin", url]).unwrap();
             }
 
-            let found = origin(directory.to_str().unwrap());
-            assert_eq!(found, origin(directory.join("compose.yaml").to_str().unwrap()));
+            let found = place(directory.to_str().unwrap());
+            assert_eq!(found, place(directory.join("compose.yaml").to_str().unwrap()));
+            assert_eq!(of_input(&directory).as_ref(), Some(&found));
+
+            let archive = directory.join("app.tgz");
+            std::fs::write(&archive, "").unwrap();
+            assert_eq!(place(archive.to_str().unwrap()), format!("{found}/app.tgz"));
             found
         };
 
@@ -88,6 +118,16 @@ mod tests {
         assert_eq!(checkout("two", Some("https://example.com/acme/blog")), "acme/blog/deploy");
         assert_eq!(checkout("three", Some("https://example.com/acme/wiki")), "acme/wiki/deploy");
         assert!(checkout("four", None).ends_with("/four/deploy"));
-        assert_eq!(origin("https://example.com/compose.yaml"), "");
+        assert_eq!(of_input(root.path()), None, "it has no project");
+    }
+
+    #[test]
+    fn the_place_of_a_url_has_no_token() {
+        for (source, expected) in [
+            ("https://ci:t@ken@a.test/blog@2/deploy.tgz#x", "https://a.test/blog@2/deploy.tgz"),
+            ("https://a.test/deploy.tgz?app=blog&token=secret", ""),
+        ] {
+            assert_eq!(place(source), expected);
+        }
     }
 }

@@ -96,7 +96,7 @@ pub(super) async fn remove(
     let left = api
         .control
         .projects()
-        .check_project_removal(&query.projects, &query.origin, query.volumes, &body, source)
+        .check_project_removal(&query.projects, query.volumes, &body, source)
         .await?;
     let mut done = if query.volumes {
         api.control.projects().remove_with_volumes(&body, source, &caller.actor()).await?

@@ -59,10 +59,8 @@ pub struct ComposeInput {
     pub services: BTreeSet<ObjectKey>,
     /// The services whose profiles are inactive. They are still in the file, so they are no orphans.
     pub inactive: BTreeSet<String>,
-    /// Where a whole project comes from; empty if that is unknown.
-    pub origin: String,
-    /// Whether that project is named after its directory.
-    pub is_name_derived: bool,
+    /// Where the projects come from. GitOps and the clients of 0.6 do not say.
+    pub origins: Vec<smr_model::ProjectOrigin>,
     /// The relative directories that the services mount.
     pub directories: Vec<DirectoryMount>,
     /// How the variables of each project were filled in.

@@ -137,7 +137,10 @@ impl Planner<'_> {
 
         for (group, mut name) in self.claim_groups(&request.compose.projects, all)? {
             let release = projects.by_group.get(&group).and_then(|it| it.release.as_ref());
-            self.admit_origin(&mut name, &request.compose, release, all)?;
+            if let Some(origin) = request.compose.origins.iter().find(|it| it.project == name.name)
+            {
+                self.admit_origin(&mut name, origin, release, all)?;
+            }
 
             let path = PROJECT_NAMES.key(&group);
             is_change |= self.row(&path)?.as_ref() != Some(&name);

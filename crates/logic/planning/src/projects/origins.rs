@@ -8,82 +8,88 @@ use std::collections::BTreeSet;
 
 use smr_keyspace::{PROJECT_NAMES, ProjectName, RELEASES};
 use smr_model::{
-    Definition, Kind, ProjectRelease, Spec, full_image_name, published_ports, spec::ContainersSpec,
+    Definition, Kind, ProjectOrigin, ProjectRelease, Spec, full_image_name, project_group,
+    published_ports, spec::ContainersSpec,
 };
 use smr_wire::ErrorDetail;
 
-use crate::{ComposeInput, Error, Planner};
+use crate::{Error, Planner};
 
 /// The number of origins that a project keeps: its first one, and the latest.
 const KEPT_ORIGINS: usize = 8;
 
 impl Planner<'_> {
-    /// Refuses to remove a project's objects by the file of another application, which is named after
-    /// its directory `origin`. Equal files prove nothing here: a removal takes everything.
+    /// Refuses to remove a project's objects by the files of another application. Equal files prove
+    /// nothing here: a removal takes everything.
     pub fn check_removal_origin(
         &self,
-        group: &str,
-        origin: &str,
+        origin: &ProjectOrigin,
         with_volumes: bool,
         all: &[&Definition],
     ) -> Result<(), Error> {
-        let Some(project) = self.row(&PROJECT_NAMES.key(group))? else { return Ok(()) };
-        let Some(first) = project.origins.first() else { return Ok(()) };
-        if origin.is_empty() || project.origins.iter().any(|it| it == origin) {
+        let group = project_group(&origin.project);
+        let Some(project) = self.row(&PROJECT_NAMES.key(&group))? else { return Ok(()) };
+        // Without a record, this may be the project's own directory. Only its data is worth a doubt.
+        let is_recorded = !project.origins.is_empty();
+        if !origin.is_name_derived
+            || origin.is_among(&project.origins)
+            || !(is_recorded || with_volumes)
+        {
             return Ok(());
         }
 
-        let reason = if with_volumes {
+        let reason = if with_volumes && is_recorded {
             "`--volumes` would delete the project's data".to_owned()
-        } else if is_remote(origin) && project.origins.iter().any(|it| is_remote(it)) {
+        } else if is_remote(&origin.place) && project.origins.iter().any(|it| is_remote(it)) {
             "is another repository or another directory in it".to_owned()
         } else {
-            let release = self.row(&RELEASES.key(group))?;
-            let stored = self.own_services(&project, &ComposeInput::default(), release.as_ref());
-            let Some(missing) = first_missing(&stored, all) else { return Ok(()) };
+            let release = self.row(&RELEASES.key(&group))?;
+            let stored = self.own_services(&project, origin, release.as_ref());
+            let Some(missing) = first_missing(&stored, &of_project(all, origin)) else {
+                return Ok(());
+            };
             format!("lacks {missing}")
         };
         let (name, flag) = (&project.name, if with_volumes { " --volumes" } else { "" });
         let hint = format!(
             "if you mean that project, run `smrctl remove {name}{flag}`, or add `-p {name}`"
         );
-        Err(other_application(name, first, origin, &reason, hint))
+        Err(other_application(&project, origin, &reason, hint))
     }
 
     /// Adds the origin of an apply to its project, or refuses it. `release` is the project's last one.
     pub(crate) fn admit_origin(
         &self,
         project: &mut ProjectName,
-        compose: &ComposeInput,
+        origin: &ProjectOrigin,
         release: Option<&ProjectRelease>,
         all: &[&Definition],
     ) -> Result<(), Error> {
-        let origin = &compose.origin;
-        if origin.is_empty() || !compose.is_whole_project || project.origins.contains(origin) {
+        if origin.is_among(&project.origins) {
             return Ok(());
         }
 
-        let stored = self.own_services(project, compose, release);
-        let missing = first_missing(&stored, all);
+        let stored = self.own_services(project, origin, release);
+        let missing = first_missing(&stored, &of_project(all, origin));
 
-        if compose.is_name_derived
-            && let Some(first) = project.origins.first()
+        if origin.is_name_derived
+            && !project.origins.is_empty()
             && let Some(missing) = &missing
         {
-            let name = &project.name;
             let hint = format!(
                 "give another application its own name with `name:` or `-p`; if it is the same one, add \
-                 `-p {name}`"
+                 `-p {}`",
+                project.name
             );
-            return Err(other_application(name, first, origin, &format!("lacks {missing}"), hint));
+            return Err(other_application(project, origin, &format!("lacks {missing}"), hint));
         }
 
         // What was removed or replaced on purpose has no claim to the name any more.
         if stored.is_empty() || missing.is_some() {
             project.origins.clear();
         }
-        if project.origins.is_empty() || compose.is_name_derived {
-            project.origins.push(origin.clone());
+        if project.origins.is_empty() || (origin.is_name_derived && !origin.place.is_empty()) {
+            project.origins.push(origin.place.clone());
         }
         if project.origins.len() > KEPT_ORIGINS {
             project.origins.remove(1);
@@ -95,13 +101,13 @@ impl Planner<'_> {
     fn own_services(
         &self,
         project: &ProjectName,
-        compose: &ComposeInput,
+        origin: &ProjectOrigin,
         release: Option<&ProjectRelease>,
     ) -> Vec<Definition> {
         // Steps, inactive services and earlier orphans are missing from the project's own file too.
         let services = project.objects.iter().filter(|key| {
             key.kind == Kind::Containers
-                && !compose.inactive.contains(&key.name)
+                && !origin.inactive.contains(&key.name)
                 && release.is_none_or(|it| it.services.contains_key(&key.name))
         });
         let stored = services.filter_map(|key| self.stored_object(key).ok().flatten());
@@ -109,16 +115,34 @@ impl Planner<'_> {
     }
 }
 
-/// Returns whether an origin is a repository on a server. The others are absolute paths.
-fn is_remote(origin: &str) -> bool {
-    !origin.starts_with(['/', '\\'])
+/// Leaves out the other projects of a request, whose images and hosts say nothing about this one.
+fn of_project<'a>(all: &[&'a Definition], origin: &ProjectOrigin) -> Vec<&'a Definition> {
+    let group = project_group(&origin.project);
+    all.iter().copied().filter(|it| it.meta.group == group).collect()
 }
 
-fn other_application(name: &str, first: &str, origin: &str, reason: &str, hint: String) -> Error {
-    let message = format!(
-        "the project `{name}` comes from `{first}`; `{origin}` has that name only because of its \
-         directory, and {reason}"
-    );
+/// Returns whether a place is in a repository on a server. The others are absolute paths and URLs.
+fn is_remote(place: &str) -> bool {
+    !place.is_empty() && !place.starts_with(['/', '\\']) && !place.contains("://")
+}
+
+fn other_application(
+    project: &ProjectName,
+    origin: &ProjectOrigin,
+    reason: &str,
+    hint: String,
+) -> Error {
+    let name = &project.name;
+    let known = match project.origins.iter().find(|it| !it.is_empty()) {
+        Some(first) => format!("the project `{name}` comes from `{first}`"),
+        None => format!("the project `{name}` exists, and its origin is unknown"),
+    };
+    let source = match origin.place.as_str() {
+        "" => "this source".to_owned(),
+        place => format!("`{place}`"),
+    };
+
+    let message = format!("{known}; {source} has that name only by default, and {reason}");
     let detail = ErrorDetail { message, hint: Some(hint), ..ErrorDetail::default() };
     Error::Invalid { details: vec![detail] }
 }

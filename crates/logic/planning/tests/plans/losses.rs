@@ -1,5 +1,6 @@
 //! What the apply of a project reports as changed and lost, and the origins that it refuses.
 
+use smr_model::ProjectOrigin;
 use smr_planning::{ApplyRequest, ComposeInput, Error, OrphanPolicy};
 use smr_wire::{ApplyResponse, ChangeSubject};
 
@@ -15,13 +16,17 @@ fn file(services: &[(&str, &str)]) -> String {
     services.iter().map(document).collect::<Vec<_>>().join("---\n")
 }
 
+fn origin(place: &str) -> ProjectOrigin {
+    let project = "deploy".to_owned();
+    ProjectOrigin { project, is_name_derived: true, ..ProjectOrigin::default() }.at(place)
+}
+
 /// Returns the apply of a project that is named after its directory.
-fn project(origin: &str, services: &[(&str, &str)]) -> ApplyRequest {
+fn project(place: &str, services: &[(&str, &str)]) -> ApplyRequest {
     let compose = ComposeInput {
         projects: vec!["deploy".to_owned()],
         is_whole_project: true,
-        origin: origin.to_owned(),
-        is_name_derived: true,
+        origins: vec![origin(place)],
         ..ComposeInput::default()
     };
     ApplyRequest { compose, ..ApplyRequest::new(definitions(&file(services))) }
@@ -163,11 +168,11 @@ fn another_origin_is_refused_if_it_lacks_a_host_a_service_or_an_image() {
 
     let removal = definitions(&file(&other_host));
     let removal: Vec<_> = removal.iter().collect();
-    let check = |origin| map.planner().check_removal_origin("deploy", origin, false, &removal);
+    let check = |place| map.planner().check_removal_origin(&origin(place), false, &removal);
     assert!(check("acme/wiki/deploy").is_err() && check("acme/blog/deploy").is_ok());
 
     let mut insisted = wiki(&other_host);
-    insisted.compose.is_name_derived = false;
+    insisted.compose.origins[0].is_name_derived = false;
     apply(&mut map, &insisted);
 
     let blog = project("acme/blog/deploy", &[("web", BLOG), ("db", "image: db")]);
@@ -203,16 +208,68 @@ fn an_application_that_differs_only_in_its_port_neither_replaces_nor_removes_ano
 
     let same = definitions(&file(&[("web", &blog)]));
     let same: Vec<_> = same.iter().collect();
-    for (origin, with_volumes, is_refused) in [
+    for (place, with_volumes, is_refused) in [
         ("acme/blog/deploy", true, false),
         ("acme/wiki/deploy", false, true),
         ("/tmp/unpacked/deploy", false, false),
         ("/tmp/unpacked/deploy", true, true),
-        ("", true, false),
+        ("https://a.test/deploy.tgz", false, false),
+        ("https://a.test/deploy.tgz", true, true),
+        ("", false, false),
+        ("", true, true),
     ] {
-        let checked = map.planner().check_removal_origin("deploy", origin, with_volumes, &same);
+        let checked = map.planner().check_removal_origin(&origin(place), with_volumes, &same);
         let said = format!("{checked:?}");
-        assert_eq!(said.contains("`smrctl remove deploy"), is_refused, "{origin}: {said}");
+        assert_eq!(said.contains("`smrctl remove deploy"), is_refused, "{place}: {said}");
+    }
+}
+
+#[test]
+fn sources_of_unknown_origin_may_repeat_a_project_but_neither_replace_it_nor_delete_its_data() {
+    let mut map = Map::default();
+    apply(&mut map, &project("", &[("web", BLOG)]));
+    apply(&mut map, &project("", &[("web", &format!("{BLOG}, tag: v2"))]));
+
+    for place in ["", "/srv/wiki/deploy", "https://a.test/deploy.tgz"] {
+        let said = refusal(&map, &project(place, &[("web", "image: wiki")]));
+        assert!(said.contains("host `blog.test`") && said.contains("`-p deploy`"), "{said}");
+    }
+
+    let same = definitions(&file(&[("web", BLOG)]));
+    let same: Vec<_> = same.iter().collect();
+    assert!(map.planner().check_removal_origin(&origin(""), true, &same).is_err());
+}
+
+#[test]
+fn a_project_is_checked_among_other_sources_and_without_their_help() {
+    let with_neighbour = |place, services: &[(&str, &str)]| {
+        let mut request = project(place, services);
+        request.compose.is_whole_project = false;
+        let neighbour = file(&[("db", "image: db")]).replace("deploy", "other");
+        request.definitions.extend(definitions(&neighbour));
+        request
+    };
+    let mut map = Map::default();
+    apply(&mut map, &with_neighbour("/srv/blog/deploy", &[("db", "image: db")]));
+
+    let said = refusal(&map, &with_neighbour("/srv/wiki/deploy", &[("db", "image: wiki")]));
+    assert!(said.contains("image `db`") && said.contains("`/srv/blog/deploy`"), "{said}");
+}
+
+#[test]
+fn without_a_recorded_origin_only_files_that_lack_nothing_delete_the_data() {
+    let mut stored = project("", &[("web", BLOG)]);
+    stored.compose.origins.clear();
+    let mut map = Map::default();
+    apply(&mut map, &stored);
+
+    for (web, with_volumes, is_refused) in
+        [(BLOG, true, false), ("image: wiki", true, true), ("image: wiki", false, false)]
+    {
+        let files = definitions(&file(&[("web", web)]));
+        let files: Vec<_> = files.iter().collect();
+        let checked = map.planner().check_removal_origin(&origin("/a.tgz"), with_volumes, &files);
+        assert_eq!(checked.is_err(), is_refused, "{web}: {checked:?}");
     }
 }
 
