@@ -120,7 +120,9 @@ async fn a_stored_malformed_schedule_is_no_problem_and_applies_again_but_a_new_o
         assert!(format!("{error:?}").contains("write `0 0 6 * *`"), "{error:?}");
     }
 
+    // Another object has no claim to the same expression.
     file["meta"]["name"] = "other".into();
+    json_patch::merge(&mut file["spec"], &json!({"backup": null, "schedule": "0 0 5, * *"}));
     let error = it.objects().apply(&file.to_string(), "t", false, &kim()).await.unwrap_err();
     assert!(error.to_string().contains("is malformed"), "{error}");
 }

@@ -83,8 +83,8 @@ fn an_apply_names_its_changes_and_losses_once_and_without_values() {
 fn a_service_that_has_written_to_a_mounted_file_keeps_its_name() {
     let fields = "image: blog, resources: [{group: deploy, name: f, key: a, mountPoint: /a, keepChanges: true}]";
     let mut map = Map::default();
-    apply(&mut map, &project("", &[("web", fields)]));
-    let renamed = project("", &[("site", fields)]);
+    apply(&mut map, &project("/deploy", &[("web", fields)]));
+    let renamed = project("/deploy", &[("site", fields)]);
     map.plan_request(&renamed).unwrap();
 
     let record = smr_model::FileRecord { has_writes: true, ..Default::default() };
@@ -103,21 +103,22 @@ fn an_edit_in_the_cluster_is_lost_only_if_the_file_lacks_it() {
     map.apply(&file(&[("web", edited)]));
 
     let scaled = format!("{BLOG}, replicas: 3");
-    let response = apply(&mut map, &project("", &[("web", &scaled), ("db", "image: db")]));
+    let response = apply(&mut map, &project("/deploy", &[("web", &scaled), ("db", "image: db")]));
     let [loss] = &response.losses[..] else { panic!("{:?}", response.losses) };
     assert_eq!(
         (loss.subject, loss.name.as_str(), loss.edited_by.as_deref()),
         (ChangeSubject::Variable, "PASSWORD", Some("user"))
     );
 
-    let response = apply(&mut map, &project("", &[("web", BLOG), ("db", "image: db")]));
+    let response = apply(&mut map, &project("/deploy", &[("web", BLOG), ("db", "image: db")]));
     assert!(response.losses.is_empty(), "the file has changed its own value: {response:?}");
 }
 
 #[test]
 fn an_apply_takes_no_more_than_was_confirmed() {
     let mut map = blog();
-    let request = project("", &[("web", "image: blog, routes: [blog.test]"), ("db", "image: db")]);
+    let request =
+        project("/deploy", &[("web", "image: blog, routes: [blog.test]"), ("db", "image: db")]);
     let confirm = |map: &Map| {
         let preview = map.plan_request(&ApplyRequest { dry_run: true, ..request.clone() });
         ApplyRequest { confirmed: preview.unwrap().response.confirmation, ..request.clone() }
@@ -135,7 +136,7 @@ fn an_apply_takes_no_more_than_was_confirmed() {
 #[test]
 fn a_renamed_service_is_told_how_to_keep_its_route() {
     let mut map = blog();
-    let renamed = project("", &[("api", BLOG), ("db", "image: db")]);
+    let renamed = project("acme/blog/deploy", &[("api", BLOG), ("db", "image: db")]);
     assert!(refusal(&map, &renamed).contains("--remove-orphans"));
 
     let renamed = ApplyRequest { orphans: OrphanPolicy::Remove, ..renamed };
@@ -279,10 +280,10 @@ fn a_renamed_service_loses_its_volume_only_if_that_is_renamed_too() {
         format!("image: db, volumes: [{{type: volume, name: {volume}, mountPoint: /data}}]")
     };
     let mut map = Map::default();
-    apply(&mut map, &project("", &[("db", &db("old"))]));
+    apply(&mut map, &project("/deploy", &[("db", &db("old"))]));
 
     let rename = |volume: &str| {
-        let request = project("", &[("store", &db(volume))]);
+        let request = project("/deploy", &[("store", &db(volume))]);
         map.plan_request(&ApplyRequest { orphans: OrphanPolicy::Remove, ..request })
             .unwrap()
             .response
