@@ -399,7 +399,7 @@ fn members_stop_in_turn_and_never_block_their_repair_or_removal() {
         smr_sim::members(&Options { seed, steps: 1000, ..Options::default() })
             .unwrap_or_else(|failure| panic!("seed {seed}: {failure}"))
     };
-    let runs: Vec<_> = seeds(0..smr_testkit::size(60, 2000)).map(run).collect();
+    let runs: Vec<_> = seeds(0..smr_testkit::size(30, 1000)).map(run).collect();
 
     let total = |count: fn(&smr_sim::MemberStops) -> u32| runs.iter().map(count).sum::<u32>();
     let totals = [

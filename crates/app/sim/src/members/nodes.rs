@@ -1,6 +1,6 @@
 //! The nodes' containers, and the check that members stop in turn.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -32,8 +32,12 @@ pub(super) struct Nodes {
     containers: BTreeMap<ReplicaKey, Container>,
     /// When each node last acted.
     acted_at: BTreeMap<u64, u64>,
-    /// The members that were stopped on purpose and are not ready again, each with the node that it ran on.
-    away: BTreeMap<ReplicaKey, u64>,
+    /// The members that were stopped on purpose and are not ready again.
+    away: BTreeSet<ReplicaKey>,
+    /// When each member or its data was last on a node.
+    placed_at: BTreeMap<(ReplicaKey, u64), u64>,
+    /// When each node was last drained.
+    drained_at: BTreeMap<u64, u64>,
     pub(super) stops: MemberStops,
 }
 
@@ -55,7 +59,17 @@ impl Nodes {
 
     pub(super) fn act(&mut self, model: &mut Model, users: &Users) -> Result<(), Failure> {
         let second = model.keyspace.second;
+        for member in &model.members {
+            let assigned = read(model, &ASSIGNMENTS.key(member)).and_then(|it| it.node);
+            let nodes = assigned.into_iter().chain(data_node(model, member));
+            self.placed_at.extend(nodes.map(|node| ((member.clone(), node), second)));
+        }
+
         for node in users.nodes() {
+            let settings = read(model, &NODE_SETTINGS.key(node)).unwrap_or_default();
+            self.drained_at
+                .extend((settings.availability == Availability::Drain).then_some((node, second)));
+
             let acted_at = self.acted_at.entry(node).or_default();
             if second < *acted_at + MAX_DELAY && model.random.chance(500) {
                 continue;
@@ -84,7 +98,7 @@ impl Nodes {
         }
 
         if self.containers.contains_key(member) {
-            self.stops.moves += self.stop(model, member, None)?;
+            self.stops.moves += self.stop(model, member)?;
         }
         locate(model, member, target);
         model.keyspace.commit(Txn::new().then(COPIES.key((member, target)).delete()));
@@ -113,18 +127,16 @@ impl Nodes {
                 model.keyspace.commit(Txn::new().then(STATUSES.key((member, node)).delete()));
             }
             (Some(_), None) => {
-                let settings = read(model, &NODE_SETTINGS.key(node)).unwrap_or_default();
-                let is_drained = settings.availability == Availability::Drain;
-                // The drain may have ended since the leader acted on it.
-                let stopped = self.stop(model, member, Some(node))?;
+                let is_drained = is_recent(model, self.drained_at.get(&node));
+                let stopped = self.stop(model, member)?;
                 *(if is_drained { &mut self.stops.drains } else { &mut self.stops.rebalancing }) +=
                     stopped;
             }
             (Some(container), Some(generation)) if container.generation != generation => {
-                self.stops.rollouts += self.stop(model, member, None)?;
+                self.stops.rollouts += self.stop(model, member)?;
             }
             (Some(container), _) if container.restart_token != token => {
-                self.stops.restarts += self.stop(model, member, None)?;
+                self.stops.restarts += self.stop(model, member)?;
             }
             (Some(container), _) if !container.is_ready && container.checked_at <= second => {
                 container.is_ready = !users.is_broken(container.generation);
@@ -154,30 +166,33 @@ impl Nodes {
         Ok(())
     }
 
-    /// Removes a member's container, and returns 1 if the cluster knew that it worked. `left` is the
-    /// node that it is to leave.
-    fn stop(
-        &mut self,
-        model: &mut Model,
-        member: &ReplicaKey,
-        left: Option<u64>,
-    ) -> Result<u32, Failure> {
+    /// Removes a member's container, and returns 1 if the cluster knew that it worked.
+    fn stop(&mut self, model: &mut Model, member: &ReplicaKey) -> Result<u32, Failure> {
         let Some(container) = self.containers.remove(member) else { return Ok(0) };
         model.keyspace.commit(Txn::new().then(STATUSES.key((member, container.node)).delete()));
         if !container.is_ready || model.keyspace.second < container.checked_at + KNOWN_AFTER {
             return Ok(0);
         }
 
-        // The members on one node count as one in its drain, whatever has stopped the first.
-        let is_apart = |(_, node): &(&ReplicaKey, &u64)| left != Some(**node);
-        if let Some((other, _)) = self.away.iter().find(is_apart) {
+        // The members on one node count as one in its drain, whatever stops them.
+        let is_drained = is_recent(model, self.drained_at.get(&container.node));
+        let is_apart = |other: &&ReplicaKey| {
+            let placed_at = self.placed_at.get(&((*other).clone(), container.node));
+            !(is_drained && is_recent(model, placed_at))
+        };
+        if let Some(other) = self.away.iter().find(is_apart) {
             let second = model.keyspace.second;
             let message = format!("{member} is stopped in second {second}, while {other} is away");
             return Err(Failure { check: Check::MembersInTurn, message });
         }
-        self.away.insert(member.clone(), container.node);
+        self.away.insert(member.clone());
         Ok(1)
     }
+}
+
+/// Returns whether what was decided at that second may still be carried out.
+fn is_recent(model: &Model, second: Option<&u64>) -> bool {
+    second.is_some_and(|at| model.keyspace.second <= at + COPY_SECONDS.unsigned_abs() + KNOWN_AFTER)
 }
 
 fn data_node(model: &Model, member: &ReplicaKey) -> Option<u64> {
