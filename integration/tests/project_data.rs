@@ -1,7 +1,12 @@
 //! The data and the files of a Compose project that is applied from a laptop.
 
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt as _,
+};
+
 use anyhow::Result;
-use smr_integration::{BackupServer, Cluster, Developer, Rig, smr_binary};
+use smr_integration::{BackupServer, Client, Cluster, Developer, Node, Rig, smr_binary};
 
 use crate::backups::{sh, snapshots};
 
@@ -63,6 +68,76 @@ services:
     assert_eq!(read()?, "second\nsecond\nsecond\ntwo\n");
     laptop.ok(&format!("echo three >conf/site.conf; {APPLY}"))?;
     assert_eq!(read()?, "second\nsecond\nsecond\nthree\n");
+    Ok(())
+}
+
+#[test]
+fn written_files_return_without_a_volume_and_beside_a_dump_also_in_a_new_cluster() -> Result<()> {
+    let Some(mut rig) = Rig::require(3) else { return Ok(()) };
+    let server = BackupServer::start(rig.add_bare_machine(9)?, &rig.address_of(9), rig.dir())?;
+    let project = format!(
+        "name: shop
+x-backup: {{to: ops/offsite, schedule: '@yearly', maxPause: 2m, keep: {{last: 1}}}}
+volumes: {{rows: }}
+services:
+  admin: {{{IDLE}, volumes: ['./admin.ini:/state.ini']}}
+  db:
+    {{{IDLE}, volumes: ['rows:/rows', './db.ini:/state.ini'], healthcheck: {{test: 'true', interval: 1s}},
+     x-backup: {{mode: dump, dump: cat /rows/all, load: cat >/rows/all}}}}
+"
+    );
+    let (admin, db) = ("shop/shop-admin-1", "shop/shop-db-1");
+    let write = |node: &Client, text: &str| {
+        sh(node, admin, &format!("echo {text} >/state.ini"))?;
+        sh(node, db, &format!("echo {text} | tee /rows/all /state.ini"))
+    };
+    let read = |node: &Client| {
+        anyhow::Ok(sh(node, admin, "cat /state.ini")? + &sh(node, db, "cat /rows/all /state.ini")?)
+    };
+    let start = |host: u32| {
+        BackupServer::install_restic(&rig[host])?;
+        let node = Node::start_binary(&rig[host], &smr_binary()?, "")?;
+        node.apply(&server.target(""))?;
+        anyhow::Ok(node)
+    };
+    let deploy_there = |node: &Node<'_>| {
+        for name in ["admin.ini", "db.ini"] {
+            fs::set_permissions(node.file(name, "shipped\n")?, Permissions::from_mode(0o644))?;
+        }
+        node.ok(&["apply", &node.file("compose.yaml", &project)?, "--wait"])
+    };
+
+    // From a laptop, the containers get copies.
+    BackupServer::install_restic(&rig[1])?;
+    let mut cluster = Cluster::prepare(&rig, "")?;
+    cluster.bootstrap()?;
+    let node = &cluster[1];
+    node.apply(&server.target(""))?;
+    let laptop = Developer::new(&rig[3], &smr_binary()?, node)?;
+    laptop.write("compose.yaml", &project)?;
+    laptop.ok(&format!("umask 022; echo shipped | tee admin.ini db.ini; {APPLY}"))?;
+    write(node, "saved")?;
+    laptop.ok("smrctl volume backup shop --wait && smrctl volume check shop --wait")?;
+    for restore in [
+        "smrctl volume restore shop --yes --wait",
+        "smrctl volume restore shop/admin --yes --wait && smrctl volume restore shop/db --online --yes --wait",
+    ] {
+        write(node, "written later")?;
+        laptop.ok(restore)?;
+        assert_eq!(read(node)?, "saved\nsaved\nsaved\n", "{restore}");
+    }
+
+    // On the machine with the project, they write to its own files.
+    let new = start(2)?;
+    deploy_there(&new)?;
+    new.ok(&["volume", "restore", "shop", "--yes", "--wait"])?;
+    assert_eq!(read(&new)?, "saved\nsaved\nsaved\n");
+    write(&new, "second cluster")?;
+    new.ok(&["volume", "backup", "shop", "--wait"])?;
+    write(&new, "later")?;
+    let name = snapshots(&new, "shop")?.pop().unwrap()["name"].as_str().unwrap().to_owned();
+    new.ok(&["volume", "restore", "shop", "--snapshot", &name, "--yes", "--wait"])?;
+    assert_eq!(read(&new)?, "second cluster\n".repeat(3));
     Ok(())
 }
 

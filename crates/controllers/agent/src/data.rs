@@ -175,13 +175,15 @@ impl<'a> Backups<'a> {
         let found = self.work.when_possible(kind, move |replicas, key| {
             let replica = replicas.one_off(key, kind).map_err(Failure::Restricted)?;
             let mounts = replica.data_mounts();
-            if mounts.is_empty() && needs_volumes {
+            if mounts.is_empty() && needs_volumes && replica.spec.lasting_paths.is_empty() {
                 Err(Failure::NoData)
             } else {
                 Ok((replica, mounts))
             }
         });
-        found.await
+        let (replica, mounts) = found.await?;
+        *lock(&self.work.spec) = Some(replica.spec.clone());
+        Ok((replica, mounts))
     }
 }
 

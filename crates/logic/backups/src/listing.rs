@@ -6,13 +6,14 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use smr_model::{BackupSeries, LocatedVolume, ProjectPart, Snapshot, spec::BackupMode};
 
-use crate::{DUMP, Series, data_path};
+use crate::{DUMP, OUTGROWN, Series, WRITTEN, data_path};
 
 pub(crate) const COMPLETE: &str = "complete";
 pub(crate) const DOUBTED: &str = "doubted";
 pub(crate) const PROJECT: &str = "project";
 pub(crate) const PARTIAL: &str = "partial";
 pub(crate) const BEFORE_RESTORE: &str = "before-restore";
+pub(crate) const BESIDE_DUMP: &str = "beside-dump";
 
 /// A snapshot as restic lists it.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -52,6 +53,20 @@ impl ListedSnapshot {
             && self.paths.iter().all(is_left_out)
     }
 
+    /// Returns whether it has nothing but what a replica has written to single mounted files.
+    pub fn has_only_written_files(&self) -> bool {
+        !self.paths.is_empty() && self.paths.iter().all(|it| it == WRITTEN || it == OUTGROWN)
+    }
+
+    /// Returns the id of the snapshot that has its [`WRITTEN`]. That of a dump is another one, because
+    /// restic saves either a stream or files.
+    pub fn written_in(&self) -> Option<&str> {
+        if self.paths.iter().any(|path| path == WRITTEN) {
+            return Some(&self.id);
+        }
+        Some(self.tag_value("files")).filter(|id| is_id(id))
+    }
+
     fn has_tag(&self, tag: &str) -> bool {
         self.tags.iter().any(|own| own == tag)
     }
@@ -85,6 +100,11 @@ impl ListedSnapshot {
     }
 }
 
+/// Ids are passed to restic as arguments, so malformed ones are dropped.
+fn is_id(text: &str) -> bool {
+    text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// All snapshots of a repository, the oldest first.
 #[derive(Debug, Clone, Default)]
 pub struct Listing(Vec<ListedSnapshot>);
@@ -97,10 +117,7 @@ impl Listing {
     pub fn parse(output: &[u8]) -> Result<Self, String> {
         let mut all: Vec<ListedSnapshot> = serde_json::from_slice(output)
             .map_err(|error| format!("cannot read restic's list of snapshots: {error}"))?;
-        // Ids are passed to restic as arguments, so malformed ones are dropped.
-        all.retain(|snapshot| {
-            snapshot.id.len() == 64 && snapshot.id.bytes().all(|byte| byte.is_ascii_hexdigit())
-        });
+        all.retain(|snapshot| is_id(&snapshot.id));
         all.sort_by_key(|it| it.time);
         Ok(Self(all))
     }
@@ -183,11 +200,13 @@ impl Listing {
         self.tagged(series, COMPLETE).rfind(can_be_parent).map(|it| it.id.as_str())
     }
 
-    /// Returns the ids of a series' partial snapshots, which first passes and failed backups leave.
+    /// Returns the ids of a series' partial snapshots, which first passes and failed backups leave, and of
+    /// the files beside dumps that have expired.
     pub fn partial_ids<'a>(&'a self, series: &'a Series) -> impl Iterator<Item = String> + 'a {
-        self.tagged(series, PARTIAL)
-            .filter(|snapshot| !snapshot.has_tag(COMPLETE))
-            .map(|it| it.id.clone())
+        let needed: BTreeSet<_> = self.restorable().filter_map(|it| it.written_in()).collect();
+        let unused = self.tagged(series, BESIDE_DUMP).filter(move |it| !needed.contains(&*it.id));
+        let partial = self.tagged(series, PARTIAL).filter(|it| !it.has_tag(COMPLETE));
+        partial.chain(unused).map(|it| it.id.clone())
     }
 }
 

@@ -7,7 +7,7 @@ use smr_model::{
     spec::{BackupMode, BackupTargetSpec, Keep},
 };
 
-use crate::listing::{BEFORE_RESTORE, COMPLETE, DOUBTED, PARTIAL, PROJECT};
+use crate::listing::{BEFORE_RESTORE, BESIDE_DUMP, COMPLETE, DOUBTED, PARTIAL, PROJECT};
 
 /// The helper's directory for restic's cache and temporary files.
 pub const CACHE: &str = "/cache";
@@ -146,6 +146,19 @@ impl Series {
         words(&format!(
             "backup --json --host {replica} --tag {PARTIAL},origin={origin},mode={name} {source}"
         ))
+    }
+
+    /// Returns the arguments for a snapshot of the written files that belong to a dump.
+    pub fn beside_dump_arguments(&self) -> Vec<String> {
+        let Self { replica, origin } = self;
+        words(&format!(
+            "backup --json --host {replica} --tag {BESIDE_DUMP},origin={origin} --force"
+        ))
+    }
+
+    /// Returns what [`tag_arguments`](Self::tag_arguments) needs for a dump whose files are in the snapshot `id`.
+    pub fn link_arguments(id: &str) -> Vec<String> {
+        words(&format!("--add files={id}"))
     }
 
     /// Returns the arguments for a snapshot of the files that a restore replaces. It gets its tag at once,

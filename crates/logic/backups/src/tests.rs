@@ -204,3 +204,28 @@ fn written_files_do_not_hide_that_the_volumes_are_empty() {
     let all = Listing::parse(&serde_json::to_vec(&[snapshot(70), snapshot(75)]).unwrap()).unwrap();
     assert_eq!(all.views().iter().map(|it| it.bytes).collect::<Vec<_>>(), [0, 5]);
 }
+
+#[test]
+fn the_files_beside_a_dump_are_no_backup_and_last_as_long_as_that_dump() {
+    let series = crate::Series { replica: "db".to_owned(), origin: "o".to_owned() };
+    let id = |digit: &str| digit.repeat(64);
+    let snapshot = |digit, path: &str, tags: &[&str]| {
+        let tags = [tags, &["origin=o"]].concat();
+        json!({"id": id(digit), "hostname": "db", "paths": [path], "tags": tags})
+    };
+    let link = |digit| crate::Series::link_arguments(&id(digit)).remove(1);
+    let all = [
+        snapshot("1", crate::WRITTEN, &["beside-dump"]),
+        snapshot("2", crate::WRITTEN, &["beside-dump"]),
+        snapshot("3", crate::WRITTEN, &["beside-dump"]),
+        snapshot("a", crate::DUMP, &["complete", &link("1")]),
+        snapshot("b", crate::DUMP, &["before-restore", &link("2")]),
+        snapshot("c", crate::DUMP, &["complete", "files=--help"]),
+    ];
+    let all = Listing::parse(&serde_json::to_vec(&all).unwrap()).unwrap();
+
+    assert_eq!(all.views().len(), 3);
+    assert_eq!(all.find("a").unwrap().written_in(), Some(&*id("1")));
+    assert_eq!(all.find("c").unwrap().written_in(), None);
+    assert_eq!(all.partial_ids(&series).collect::<Vec<_>>(), [id("3")]);
+}

@@ -103,7 +103,9 @@ pub fn convert(
     }
     let conditions = DependencyConditions::from_project(project);
     let is_data = |mount: &Mount| mounts::is_data(mount, target.local, files, &directories);
-    let heirs = Heirs::new(project, &step_owners, &conditions.completed, &is_data, report);
+    let is_file = |mount: &Mount| mounts::is_file(mount, target.local, files, &directories);
+    let heirs =
+        Heirs::new(project, &step_owners, &conditions.completed, &is_data, &is_file, report);
     let converter = Converter {
         project,
         group: object_name(&project.name),

@@ -94,6 +94,10 @@ pub enum Failure {
     DroppedVolumeGone(String),
     /// The leader has found no node for the standby of this replica.
     NoNodeForStandby(ReplicaKey),
+    /// This volume of a diverged copy had files, and is empty.
+    CopyUnmounted(String),
+    /// The volumes of a replica cannot be filled from a snapshot of its single files.
+    OnlySingleFiles,
     /// No run matches the request of a sender.
     NotAdmitted,
     /// This node has no transport to other nodes.
@@ -271,7 +275,13 @@ impl Failure {
                 format!("`{source}`, which only an earlier release has mounted, has lost its files; the next attempt leaves it out")
             }
             Self::NoNodeForStandby(replica) => {
-                format!("no node can have its standby; `smrctl volume move {}/{} NODE --dry-run` says why not. A `diverged` copy in `smrctl volume ls` keeps its node until `smrctl volume discard` deletes it", replica.group, replica.generated_name())
+                format!("no node can have its standby; `smrctl volume move {}/{} NODE --dry-run` says why not. A `diverged` copy in `smrctl volume ls` keeps its node until it is set aside or discarded", replica.group, replica.generated_name())
+            }
+            Self::CopyUnmounted(source) => {
+                format!("`{source}` had files, and is empty; check for an unmounted disk")
+            }
+            Self::OnlySingleFiles => {
+                "the snapshot has only single mounted files, and none of the volumes; restore those first, and then this without `--node` or `--into`".to_owned()
             }
             Self::NotAdmitted => "no operation lets this node send that copy".to_owned(),
             Self::NoTransport => "no other node is known".to_owned(),

@@ -179,17 +179,17 @@ impl<R: Records> Controller<R> {
     /// replaced, and none runs that must stop.
     pub fn is_at_rest(&self, sources: &Sources) -> bool {
         let must_stop = |access| matches!(access, Access::MustStop(_));
-        let is_replica_busy = |replica: &Replica| {
-            replica.is_changing()
-                || (replica.has_running_container()
-                    && must_stop(replica.access(ContainerKind::Replica)))
-        };
         let is_one_off_busy =
             |OneOffContainer { replica, mounts, is_starting }: &OneOffContainer| {
                 *is_starting || must_stop(self.access(replica, mounts, ContainerKind::OneOff))
             };
-        !self.replicas_using(sources).any(is_replica_busy)
+        !self.replicas_using(sources).any(is_busy)
             && !self.one_offs_using(sources).any(is_one_off_busy)
+    }
+
+    /// Like [`is_at_rest`](Self::is_at_rest), for the containers of one replica.
+    pub fn is_replica_at_rest(&self, key: &ReplicaKey) -> bool {
+        self.replica(key).is_none_or(|replica| !is_busy(replica))
     }
 
     /// Returns whether a replica with these sources is being started, or has yet to become ready.
@@ -227,4 +227,9 @@ impl<R: Records> Controller<R> {
             self.one_off_addresses(&container.replica, id, None);
         }
     }
+}
+
+fn is_busy(replica: &Replica) -> bool {
+    let must_stop = matches!(replica.access(ContainerKind::Replica), Access::MustStop(_));
+    replica.is_changing() || (replica.has_running_container() && must_stop)
 }

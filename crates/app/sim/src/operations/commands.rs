@@ -271,6 +271,7 @@ impl World {
             | RestoreCommand::LoadIntoScratch
             | RestoreCommand::LoadInPlace
             | RestoreCommand::LoadOnline
+            | RestoreCommand::ReplaceWrittenFiles
             | RestoreCommand::Meet(_) => {}
         }
         Ok(Progress::Done)

@@ -25,6 +25,8 @@ struct Passes<'a> {
     first: OnceLock<String>,
     /// The id and the size of the result.
     saved: OnceLock<(String, u64)>,
+    /// The arguments of `restic tag` that link a dump to its written files.
+    beside_dump: &'a OnceLock<Vec<String>>,
     /// When the pause or the stop began.
     resting_since: OnceLock<Instant>,
     /// Why it is no longer a part of its project's backup.
@@ -40,18 +42,20 @@ impl Backups<'_> {
         let (mounts, read) = match coverage.mounts() {
             [] if mode == BackupMode::Dump => (mounts, Vec::new()),
             covered if mode == BackupMode::Dump => (covered.to_vec(), Vec::new()),
-            [] => return Err(Failure::AllExcluded),
+            [] if replica.spec.lasting_paths.is_empty() => return Err(Failure::AllExcluded),
             covered => (covered.to_vec(), helper_mounts(covered, true)),
         };
         let covered = self.examine(&mounts).await?;
-        let may_be_empty = covered.values().any(|it| it.may_be_empty);
+        let has_only_files = mounts.is_empty() && mode != BackupMode::Dump;
+        let may_be_empty = has_only_files || covered.values().any(|it| it.may_be_empty);
         let helper = self.start_helper(read, Some(&replica), Vec::new()).await?;
         let before = self.open_repository(true).await?;
         self.choose_series(&mounts, &covered, &before)?;
         let may_lose_all = mode != BackupMode::Dump
+            && !has_only_files
             && !self.settings.exclude.is_empty()
             && self.has_files(&coverage).await?;
-        let alone = OnceLock::new();
+        let (alone, beside_dump) = (OnceLock::new(), OnceLock::new());
         let save = self.save(Passes {
             coverage: &coverage,
             helper: &helper,
@@ -59,6 +63,7 @@ impl Backups<'_> {
             first: OnceLock::new(),
             saved: OnceLock::new(),
             resting_since: OnceLock::new(),
+            beside_dump: &beside_dump,
             alone: &alone,
         });
         let ((id, bytes), downtime) =
@@ -85,7 +90,8 @@ impl Backups<'_> {
         }
         let alone = alone.into_inner();
         let part = part.filter(|_| alone.is_none());
-        self.restic(&Series::tag_arguments(&id, kind, &self.replica_image(), part)).await?;
+        let tag = Series::tag_arguments(&id, kind, &self.replica_image(), part);
+        self.restic(&[tag, beside_dump.into_inner().unwrap_or_default()].concat()).await?;
         let listing = self.open_repository(false).await?;
         let snapshot = listing.successor(&id).ok_or(Failure::NothingSaved)?.view();
         let after_snapshot = |cause| Failure::AfterSnapshot(snapshot.id.clone(), Box::new(cause));
@@ -142,6 +148,7 @@ impl Backups<'_> {
         let mounts = coverage.mounts();
         let keep = |saved: (String, u64)| drop(passes.saved.set(saved));
         match command {
+            BackupCommand::FirstPass if mounts.is_empty() => {}
             BackupCommand::FirstPass => {
                 let started = passes.helper.started_at.ok_or(Failure::HelperGone)?;
                 let first = self.first_pass(coverage, parent, Unsettled::new(started)).await?;
@@ -175,7 +182,7 @@ impl Backups<'_> {
                 let container = work.ready_container().await?;
                 work.run_before(&self.settings).await?;
                 keep(self.save_dump(&container).await?);
-                work.note_files_beside_dump().await;
+                let _ = passes.beside_dump.set(self.save_files_beside_dump().await?);
             }
             BackupCommand::SaveLive => keep(self.save_files(coverage, parent).await?),
             BackupCommand::Meet(stage, limit) => self.keep_pace(stage, limit, passes.alone).await,
@@ -222,6 +229,9 @@ impl Backups<'_> {
 
     async fn save_files(&self, coverage: &Coverage, parent: Option<&str>) -> Result<(String, u64)> {
         let (written, written_bytes) = self.stage_written_files().await?;
+        if written.is_empty() && coverage.mounts().is_empty() {
+            return Err(Failure::NoData);
+        }
         let arguments = [self.arguments(coverage, parent), written].concat();
         let mut ended = self.try_restic(&arguments, "").await?;
         if !(self.settings.mode == BackupMode::Live && ended.lacks_only_vanished_files()) {
@@ -237,6 +247,9 @@ impl Backups<'_> {
     }
 
     async fn sync(&self, mounts: &[Mount]) -> Result {
+        if mounts.is_empty() {
+            return Ok(());
+        }
         let paths = mounts.iter().map(|mount| data_path(&mount.target));
         self.in_helper(&words("sync -f").into_iter().chain(paths).collect::<Vec<_>>())
             .await

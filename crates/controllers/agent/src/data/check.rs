@@ -32,7 +32,9 @@ impl Backups<'_> {
         if !space.is_enough() {
             return Err(Failure::NoSpace { needed, free });
         }
-        let trial = if snapshot.is_dump() {
+        let trial = if snapshot.listed.has_only_written_files() {
+            self.verify(&snapshot).await.map(|()| None)?
+        } else if snapshot.is_dump() {
             Some(self.try_dump(&replica, &mounts, &snapshot).await?)
         } else {
             self.try_files(&replica, &mounts, &snapshot).await?

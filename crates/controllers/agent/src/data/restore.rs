@@ -35,6 +35,9 @@ impl Backups<'_> {
         if snapshot.is_dump() && self.settings.load.is_empty() {
             return Err(Failure::NoLoadCommand);
         }
+        if snapshot.listed.has_only_written_files() {
+            return self.restore_single_files(&snapshot, skips_save).await;
+        }
         let restored = snapshot.select(&mounts)?;
         // The helper creates what is missing. If the restore fails, that must still count as lost.
         let is_incomplete =
@@ -75,6 +78,27 @@ impl Backups<'_> {
         let machine = if work.part.is_some() { machine.in_project() } else { machine };
         let run = execution.run(machine.skipping_save(skips_save));
         work.with_access(&restored, ContainerKind::Restorer, run).await?;
+        work.begin_step(&execution.summary());
+        Ok(snapshot.listed.view())
+    }
+
+    /// Restores a snapshot without volumes, and leaves those of the replica alone.
+    async fn restore_single_files(
+        &self,
+        snapshot: &OpenSnapshot,
+        skips_save: bool,
+    ) -> Result<Snapshot> {
+        let work = self.work;
+        let mut machine = Restore::of_files(false, false).skipping_save(skips_save);
+        if work.part.is_some() {
+            machine = machine.in_project();
+        } else if work.jobs.control.data().data_plan().has_incomplete_restore(work.replica)? {
+            return Err(Failure::OnlySingleFiles);
+        }
+
+        let execution = Execution::new(self, None, &[], snapshot)?;
+        let run = execution.run(machine.without_volumes());
+        work.with_access(&[], ContainerKind::Restorer, run).await?;
         work.begin_step(&execution.summary());
         Ok(snapshot.listed.view())
     }
@@ -150,6 +174,14 @@ impl Backups<'_> {
         self.start_helper(helper_mounts(&restored, false), replica, Vec::new()).await.map(drop)
     }
 
+    async fn open_volumes(&self, id: &str) -> Result<OpenSnapshot> {
+        let snapshot = self.open_snapshot(Some(id)).await?;
+        if snapshot.listed.has_only_written_files() {
+            return Err(Failure::OnlySingleFiles);
+        }
+        Ok(snapshot)
+    }
+
     /// Fills this node's copy with a snapshot, and has the leader switch to it.
     pub(crate) async fn restore_copy(&self, id: &str, skips_save: bool) -> Result<Snapshot> {
         let work = self.work;
@@ -157,7 +189,7 @@ impl Backups<'_> {
         let copy = control.row(&smr_keyspace::COPIES.key((work.replica, control.node_id())))?;
         work.jobs.prepare_copy(&copy.ok_or(Failure::CopyDiscarded)?, &[]).await?;
         let mounts = self.recorded_mounts()?;
-        let snapshot = self.open_snapshot(Some(id)).await?;
+        let snapshot = self.open_volumes(id).await?;
         self.start_restorer(&mounts, None, &snapshot).await?;
         let execution = Execution::new(self, None, &mounts, &snapshot)?;
         execution.run(Restore::of_copy().skipping_save(skips_save)).await?;
@@ -168,7 +200,7 @@ impl Backups<'_> {
         if self.work.jobs.engine.volume_exists(name).await.map_err(engine_failed)? {
             return Err(Failure::VolumeExists(name.to_owned()));
         }
-        let snapshot = self.open_snapshot(Some(id)).await?;
+        let snapshot = self.open_volumes(id).await?;
         let target = match snapshot.volumes.first() {
             Some(only) if snapshot.volumes.len() == 1 && snapshot.files.is_empty() => only.clone(),
             _ => "/data".to_owned(),

@@ -83,7 +83,7 @@ impl Backups<'_> {
             files: BTreeSet::new(),
             written: WrittenFiles::default(),
         };
-        if !snapshot.is_dump() {
+        if !snapshot.is_dump() && !listed.has_only_written_files() {
             self.list_entries(&format!("{} /data", listed.id), |path, is_directory| {
                 if listed.paths.contains(&path) {
                     snapshot.files.extend((!is_directory).then(|| path.clone()));
@@ -96,8 +96,8 @@ impl Backups<'_> {
             if snapshot.volumes.is_empty() || has_nothing {
                 return Err(Failure::EmptySnapshot);
             }
-            snapshot.written = self.read_written_files(&snapshot).await?;
         }
+        snapshot.written = self.read_written_files(&snapshot).await?;
         Ok(snapshot)
     }
 
@@ -119,7 +119,15 @@ impl Backups<'_> {
 
     /// Downloads and authenticates all that a snapshot has, and stores nothing.
     pub(super) async fn verify(&self, snapshot: &OpenSnapshot) -> Result {
-        let dump = words(&format!("dump --no-lock {} /", snapshot.listed.id));
+        let id = snapshot.listed.id.as_str();
+        if let Some(beside) = snapshot.listed.written_in().filter(|it| *it != id) {
+            self.verify_one(beside).await?;
+        }
+        self.verify_one(id).await
+    }
+
+    async fn verify_one(&self, id: &str) -> Result {
+        let dump = words(&format!("dump --no-lock {id} /"));
         let command = shell(VERIFY, self.repository.command(&dump));
         let mut bytes = 0;
         let mut count = |_: &[u8]| {

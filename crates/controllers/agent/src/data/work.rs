@@ -4,7 +4,7 @@ use std::{sync::Mutex, time::Duration};
 
 use jiff::Timestamp;
 use smr_engine::{Channel, Chunk};
-use smr_model::{Mask, MaskedText, Mount, PartStage, ProjectPart, ReplicaKey};
+use smr_model::{EngineSpec, Mask, MaskedText, Mount, PartStage, ProjectPart, ReplicaKey};
 use smr_operations::{Clock, Failure, Machine, OperationStep, RunKey, TimeLimit};
 use smr_reconcile::{Access, Cause, ContainerKind};
 use tokio::time::{Instant, timeout};
@@ -32,6 +32,8 @@ pub(crate) struct Work<'a> {
     /// Its share in a backup or a restore of its project, as it was at the start.
     pub(super) part: Option<Box<ProjectPart>>,
     pub(super) pause_guard: Mutex<Option<PauseGuard>>,
+    /// The replica's container, if this node has rendered it.
+    pub(super) spec: Mutex<Option<EngineSpec>>,
     /// What it is doing, and the bytes that this has read.
     step: Mutex<(String, Option<u64>)>,
     log: Mutex<Tail>,
@@ -47,6 +49,7 @@ impl<'a> Work<'a> {
             pending_after_hook: Mutex::default(),
             part: jobs.control.row(&key.row_key()).ok().flatten().and_then(|run| run.part),
             pause_guard: Mutex::default(),
+            spec: Mutex::default(),
             step: Mutex::default(),
             log: Mutex::default(),
             mask: Mutex::default(),

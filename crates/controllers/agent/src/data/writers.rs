@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use smr_engine::Container;
+use smr_engine::{Container, Role};
 use smr_model::{EngineSpec, EngineState, Mount};
 use smr_operations::Failure;
 use smr_reconcile::{Cause, Sources, written_sources};
@@ -21,14 +21,19 @@ pub(super) fn sources(mounts: &[Mount]) -> Sources {
 }
 
 impl Work<'_> {
-    /// Returns the running containers that can write to one of these mounts.
+    /// Returns the running containers that can write to one of these mounts. Without any, the data is
+    /// in the single files of the replica's own container.
     async fn writers(&self, mounts: &[Mount]) -> Result<Vec<Container>> {
         let sources = sources(mounts);
         let mut all = self.jobs.engine.list().await.map_err(engine_failed)?;
         all.retain(|container| {
+            let owner = container.ownership.as_ref();
+            let is_own =
+                owner.is_some_and(|it| it.role == Role::Main && it.replica == *self.replica);
+            let writes = container.mounts.iter().any(|it| !it.read_only && sources.covers(it));
             container.is_running()
                 && !is_helper(container)
-                && container.mounts.iter().any(|mount| !mount.read_only && sources.covers(mount))
+                && (writes || is_own && mounts.is_empty())
         });
         Ok(all)
     }
@@ -125,9 +130,18 @@ impl Work<'_> {
         let key = self.replica.clone();
         let restricted = sources(mounts);
         controller.change(move |replicas| replicas.restrict_for_operation(&key, restricted, cause));
-        let restricted = sources(mounts);
-        let grace = controller.ask(move |replicas| replicas.longest_stop(&restricted)).await;
-        if self.wait_until(mounts, grace.saturating_add(REST_TIMEOUT), Replicas::is_at_rest).await {
+        let (key, restricted) = (self.replica.clone(), sources(mounts));
+        let grace = controller.ask(move |replicas| {
+            let own = replicas.replica(&key).and_then(|it| it.last_stop_timeout);
+            replicas.longest_stop(&restricted).max(own.unwrap_or_default())
+        });
+        let limit = grace.await.saturating_add(REST_TIMEOUT);
+
+        let (key, restricted) = (self.replica.clone(), sources(mounts));
+        let at_rest = controller.until(move |replicas| {
+            (replicas.is_at_rest(&restricted) && replicas.is_replica_at_rest(&key)).then_some(())
+        });
+        if timeout(limit, at_rest).await.is_ok() {
             return Ok(());
         }
         let name = self.writers(mounts).await?.pop().map(|it| it.name);

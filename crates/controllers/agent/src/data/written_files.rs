@@ -1,18 +1,14 @@
 //! What a replica has written to single mounted files is in no volume. A snapshot has it as one more file,
-//! and those that are too large for that in one more directory.
+//! and those that are too large for that in one more directory. A dump links to a snapshot with only these.
 
-use smr_backups::{OUTGROWN, WRITTEN, written_arguments};
+use smr_backups::{OUTGROWN, Series, WRITTEN, written_arguments};
 use smr_engine::Role;
 use smr_model::Mount;
 use smr_operations::{Failure, Quote};
 
 use super::{
-    Backups, Result, Work,
-    commands::Output,
-    engine_failed, shell,
-    snapshot::{OpenSnapshot, SavedFiles},
-    words,
-    writers::sources,
+    Backups, Result, Work, commands::Output, engine_failed, lock, shell, snapshot::OpenSnapshot,
+    words, writers::sources,
 };
 use crate::{
     convert::error_chain,
@@ -38,25 +34,31 @@ impl Work<'_> {
         }
         Ok(())
     }
-
-    async fn written_files(&self) -> Result<WrittenFiles> {
-        self.jobs.runner.executor.files_of(self.replica).written_files().await.map_err(failed)
-    }
-
-    /// Names the written files in the log of a dump, whose snapshot can have nothing else.
-    pub(super) async fn note_files_beside_dump(&self) {
-        let files = self.written_files().await.unwrap_or_default();
-        for path in files.changed_paths() {
-            self.note(&format!("a dump lacks what the service has written to `{path}`"));
-        }
-    }
 }
 
 impl Backups<'_> {
+    async fn written_files(&self) -> Result<WrittenFiles> {
+        let spec = lock(&self.work.spec).clone().unwrap_or_default();
+        let replica = self.work.jobs.runner.executor.files_of(self.work.replica);
+        let mut files = replica.written_files().await.map_err(failed)?;
+        replica.add_originals(&mut files, &spec, self.image().await?).await.map_err(failed)?;
+        Ok(files)
+    }
+
+    /// Saves the written files after a dump. Returns the arguments of `restic tag` that link it to them.
+    pub(super) async fn save_files_beside_dump(&self) -> Result<Vec<String>> {
+        let (written, _) = self.stage_written_files().await?;
+        if written.is_empty() {
+            return Ok(Vec::new());
+        }
+        let ended = self.restic(&[self.series.beside_dump_arguments(), written].concat()).await?;
+        Ok(Series::link_arguments(&ended.saved.ok_or(Failure::NothingSaved)?.0))
+    }
+
     /// Puts the written files into the helper. Returns the arguments of `restic backup` that add them,
     /// and their size.
     pub(super) async fn stage_written_files(&self) -> Result<(Vec<String>, u64)> {
-        let files = self.work.written_files().await?;
+        let files = self.written_files().await?;
         if files.is_empty() {
             return Ok((Vec::new(), 0));
         }
@@ -97,10 +99,8 @@ impl Backups<'_> {
 
     /// Reads the written files of a snapshot, if it has any.
     pub(super) async fn read_written_files(&self, snapshot: &OpenSnapshot) -> Result<WrittenFiles> {
-        if !snapshot.listed.paths.iter().any(|path| path == WRITTEN) {
-            return Ok(WrittenFiles::default());
-        }
-        let dump = words(&format!("dump --no-lock {} {WRITTEN}", snapshot.listed.id));
+        let Some(id) = snapshot.listed.written_in() else { return Ok(WrittenFiles::default()) };
+        let dump = words(&format!("dump --no-lock {id} {WRITTEN}"));
         let session = self.start_restic(&dump, false).await?;
 
         let mut json: Vec<u8> = Vec::new();
@@ -110,22 +110,43 @@ impl Backups<'_> {
         serde_json::from_slice(&json).map_err(|_| failed("the snapshot's list is damaged".into()))
     }
 
-    /// Gives the stopped replica these files. `saved` has the large ones.
-    pub(super) async fn restore_written_files(
-        &self,
-        files: &WrittenFiles,
-        saved: &SavedFiles,
-    ) -> Result {
-        if files.is_empty() {
+    /// Returns the files of a snapshot, without the versions of the project that it has replaced since.
+    fn files_to_restore(&self, snapshot: &OpenSnapshot) -> WrittenFiles {
+        let mut files = snapshot.written.clone();
+        // Another cluster may never have got the version that was applied from the file itself.
+        if snapshot.listed.view().origin == self.series.origin {
+            files.drop_superseded(&lock(&self.work.spec).clone().unwrap_or_default());
+        }
+        files
+    }
+
+    /// Restarts the replica with the files of a snapshot, unless it has them.
+    pub(super) async fn replace_written_files(&self, snapshot: &OpenSnapshot) -> Result {
+        if self.written_files().await?.includes(&self.files_to_restore(snapshot)) {
             return Ok(());
         }
+        self.work.begin_step("restarting the replica with the files of the snapshot");
+        self.work.stop_writers(&[]).await?;
+        self.restore_written_files(snapshot, None).await?;
+        self.work.resume_writers().await;
+        Ok(())
+    }
+
+    /// Gives the stopped replica the files of a snapshot. `staged` selects a local copy of that.
+    pub(super) async fn restore_written_files(
+        &self,
+        snapshot: &OpenSnapshot,
+        staged: Option<&str>,
+    ) -> Result {
+        let Some(id) = snapshot.listed.written_in() else { return Ok(()) };
+        let mut files = self.files_to_restore(snapshot);
         if !files.large_paths().is_empty() {
             // The save of the present data has left its own there.
             let clear = r#"rm -rf -- "$1"/* "$1"/.[!.]* "$1"/..?*"#;
             self.in_helper(&shell(clear, [OUTGROWN.to_owned()])).await?;
             let restore = format!(
                 "restore {}:{OUTGROWN} --target {OUTGROWN} --json --no-lock --verify",
-                saved.selector
+                staged.filter(|_| !snapshot.is_dump()).unwrap_or(id)
             );
             self.restic(&words(&restore)).await?;
         }
@@ -134,6 +155,13 @@ impl Backups<'_> {
         let from = Staging { container: &helper, root: OUTGROWN, image: self.image().await? };
         let executor = &self.work.jobs.runner.executor;
         let replica = executor.files_of(self.work.replica);
-        executor.volume_seeds.restore_copies(replica, files, from).await.map_err(failed)
+        let spec = lock(&self.work.spec).clone().unwrap_or_default();
+        for note in replica.restore_originals(&mut files, &spec, from).await.map_err(failed)? {
+            self.work.note(&note);
+        }
+        if files.is_empty() {
+            return Ok(());
+        }
+        executor.volume_seeds.restore_copies(replica, &files, from).await.map_err(failed)
     }
 }

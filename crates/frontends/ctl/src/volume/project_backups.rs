@@ -348,8 +348,8 @@ impl<'a> Project<'a> {
             let (name, id) = (full_name(key), &snapshot.id);
             let Some(part) = planned.iter().find(|it| replica_of(it) == *key) else {
                 printer.note(format_args!(
-                    "warning: the database of {name} is in no volume, and stays as it is; \
-                     `smrctl volume restore {name} --snapshot {id}` loads its dump"
+                    "warning: the data of {name} is in no volume, and stays as it is; once that runs, \
+                     `smrctl volume restore {name} --snapshot {id}` restores it"
                 ));
                 continue;
             };

@@ -153,6 +153,17 @@ pub(super) fn is_data(
     matches!(destination, Destination::Host { is_data: true } | Destination::Volume { .. })
 }
 
+/// Returns whether a mounted path is a single file that travels with the project.
+pub(super) fn is_file(
+    mount: &Mount,
+    local: bool,
+    files: &dyn Files,
+    directories: &Directories,
+) -> bool {
+    mount.path().is_some_and(|path| path.relative)
+        && matches!(destination(mount, local, files, directories), Destination::File { .. })
+}
+
 /// An individually mounted file.
 struct ProjectFile<'a> {
     path: &'a Path,

@@ -21,6 +21,8 @@ pub(super) struct Heirs<'p> {
     standby: Option<&'p Located<RawValue>>,
     /// The services that save data, each with the mount points that it leaves to an earlier writer.
     savers: BTreeMap<&'p str, Vec<&'p str>>,
+    /// The others that may write to a single mounted file, each with the mount points of its volumes.
+    file_savers: BTreeMap<&'p str, Vec<&'p str>>,
     /// The services whose data is on one node.
     pinned: BTreeSet<&'p str>,
 }
@@ -36,12 +38,13 @@ enum Source<'p> {
 
 impl<'p> Heirs<'p> {
     /// `steps` has the jobs of `pre_start`, `awaited` the services that others wait for to complete,
-    /// and `is_data` judges a mounted path.
+    /// `is_data` judges a mounted path, and `is_file` says whether that is a file of the project.
     pub(super) fn new(
         project: &'p Project,
         steps: &BTreeMap<String, &str>,
         awaited: &BTreeSet<String>,
         is_data: &dyn Fn(&Mount) -> bool,
+        is_file: &dyn Fn(&Mount) -> bool,
         report: &mut Report,
     ) -> Self {
         let mut heirs = Self {
@@ -87,6 +90,8 @@ impl<'p> Heirs<'p> {
                     |path: &&str| !own.iter().any(|it| Path::new(it.1).starts_with(path));
                 let left = left.into_iter().map(|it| it.1).filter(is_apart);
                 heirs.savers.insert(name.as_str(), left.collect());
+            } else if has_writable_file(service, is_file) {
+                heirs.file_savers.insert(name.as_str(), left.iter().map(|it| it.1).collect());
             }
             saved.extend(own.into_iter().map(|it| it.0));
         }
@@ -112,7 +117,11 @@ impl<'p> Heirs<'p> {
             return None;
         }
 
-        let (mut backup, left) = (self.backup?.clone(), self.savers.get(name)?);
+        let mut backup = self.backup?.clone();
+        let left = self.savers.get(name).or(self.file_savers.get(name))?;
+        if self.file_savers.contains_key(name) {
+            remove_commands(&mut backup.value.0);
+        }
         if !left.is_empty()
             && let Some(fields) = backup.value.0.as_object_mut()
             && let Value::Array(exclude) = fields.entry("exclude").or_insert_with(|| json!([]))
@@ -178,6 +187,26 @@ fn overridden(project: Option<&Located<RawValue>>, own: &Located<RawValue>) -> L
     fields.extend(written.clone());
     fields.retain(|_, value| !value.is_null());
     own.with(RawValue(Value::Object(fields)))
+}
+
+/// The project's commands are meant for its databases, and no file is worth a stop.
+fn remove_commands(backup: &mut Value) {
+    let Some(fields) = backup.as_object_mut() else { return };
+    fields.retain(|field, value| match field.as_str() {
+        "mode" => value == "live",
+        "dump" | "load" | "before" | "after" => false,
+        _ => true,
+    });
+    if let Some(Value::Object(check)) = fields.get_mut("check") {
+        check.retain(|field, _| field == "schedule");
+    }
+}
+
+/// Each run of a scheduled job starts from the project's version.
+fn has_writable_file(service: &Service, is_file: &dyn Fn(&Mount) -> bool) -> bool {
+    let mut mounts = service.volumes.iter().flat_map(|it| &it.0);
+    service.x_schedule.is_none()
+        && mounts.any(|it| it.kind() == "bind" && !it.is_read_only() && is_file(&it.value))
 }
 
 fn labels(service: &Service) -> impl Iterator<Item = (&str, &str)> {

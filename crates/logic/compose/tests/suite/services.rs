@@ -386,6 +386,23 @@ fn no_inherited_backup_leaves_out_all_that_it_should_save() {
 }
 
 #[test]
+fn a_service_that_may_write_to_a_single_file_inherits_the_backup_without_its_commands() {
+    let services = "
+  web: {image: i, volumes: ['files:/files']}
+  admin: {image: i, volumes: ['./web.env:/state']}
+  worker: {image: i, volumes: ['./web.env:/state', 'files:/files']}
+  proxy: {image: i, volumes: ['./web.env:/state:ro']}";
+    assert_eq!(
+        inherited("backup", "x-backup: {to: ops/offsite, mode: stop, before: [sync]}", services),
+        json!({
+            "web": {"to": "ops/offsite", "mode": "stop", "before": ["sync"]},
+            "admin": {"to": "ops/offsite"},
+            "worker": {"to": "ops/offsite", "exclude": ["/files"]},
+        })
+    );
+}
+
+#[test]
 fn a_top_level_key_with_an_anchor_is_only_a_template() {
     let services = "
   db: {image: i, volumes: ['data:/data'], x-backup: *nightly}

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, LOCATIONS, MEMBERS, NODES, OBJECTS};
+use smr_keyspace::{ASSIGNMENTS, JOB_RUNS, LOCATIONS, MEMBERS, NODES, OBJECTS, REPLICA_FILES};
 use smr_model::{
     DataJob, Feature, JobKey, JobRun, LocatedVolume, NodeFeatures, ProjectPart, ReplicaKey, Spec,
     Task, VolumeScope, docker_names::is_container_key, spec::Backup,
@@ -19,6 +19,7 @@ use crate::{
 struct Service {
     replicas: Vec<ReplicaKey>,
     backup: Option<Box<Backup>>,
+    has_writable_files: bool,
 }
 
 /// Returns whether two records are of the same files.
@@ -122,7 +123,7 @@ impl Plan<'_> {
         Ok(())
     }
 
-    fn is_due(&self, Service { replicas, backup }: &Service, time: Timestamp) -> Result<bool> {
+    fn is_due(&self, Service { replicas, backup, .. }: &Service, time: Timestamp) -> Result<bool> {
         let (Some(first), Some(backup)) = (replicas.first(), backup) else { return Ok(false) };
         let state = self.read(&job_state_key(&data_job_key(first, DataJob::Backup)))?;
         let calendar = backup.schedule_of(DataJob::Backup, &first.group).calendar().ok();
@@ -131,7 +132,7 @@ impl Plan<'_> {
     }
 
     /// An older node would take a part for an ordinary backup, and drop its marks.
-    fn all_nodes_have(&self, feature: Feature) -> Result<bool> {
+    pub(super) fn all_nodes_have(&self, feature: Feature) -> Result<bool> {
         for node in MEMBERS.keys(&self.records.range(MEMBERS.query().keys_only())?) {
             let features = self.read(&NODES.view::<NodeFeatures>().key(node))?;
             if features.is_some_and(|it| !it.has(feature)) {
@@ -157,7 +158,8 @@ impl Plan<'_> {
                 self.object(&object)?.map(|it| it.definition.spec)
             {
                 replicas.sort();
-                services.push(Service { replicas, backup: spec.backup });
+                let has_writable_files = spec.has_writable_files();
+                services.push(Service { replicas, backup: spec.backup, has_writable_files });
             }
         }
         Ok(services)
@@ -167,14 +169,19 @@ impl Plan<'_> {
     /// stands for the rest, because its pause includes them.
     fn backup_parts(&self, services: &[Service]) -> Result<Vec<ReplicaKey>> {
         let mut parts = Vec::new();
-        for Service { replicas, backup } in services {
+        for Service { replicas, backup, has_writable_files } in services {
             let Some(backup) = backup else { continue };
             let mut covered: Vec<LocatedVolume> = Vec::new();
             for replica in replicas {
                 let volumes = self.saved_volumes(replica)?;
                 let is_new =
                     |own: &LocatedVolume| !covered.iter().any(|it| is_same_volume(own, it));
-                if volumes.iter().any(is_new) || (volumes.is_empty() && !backup.dump.is_empty()) {
+                // Most such files are only read, and a service may have many replicas.
+                let has_files = *has_writable_files
+                    && (*replica == replicas[0]
+                        || self.read(&REPLICA_FILES.key(replica))?.is_some_and(|it| it.has_writes));
+                let has_other_data = has_files || !backup.dump.is_empty();
+                if volumes.iter().any(is_new) || (volumes.is_empty() && has_other_data) {
                     parts.push(replica.clone());
                     covered.extend(volumes);
                 }

@@ -39,7 +39,7 @@ type Moves = BTreeMap<u64, (DataSet, u64)>;
 
 impl Plan<'_> {
     /// Stores a run for each part. A dump of a database that is in no volume gets none, because only a
-    /// running replica can load it.
+    /// running replica can load it. Neither do the single files of a replica that has no node to go to.
     pub fn request_project_restore(
         &mut self,
         group: &str,
@@ -51,7 +51,7 @@ impl Plan<'_> {
         })?;
         let mut nodes = BTreeMap::new();
         for replica in request.snapshots.keys() {
-            if !self.has_database_elsewhere(replica)? {
+            if !self.is_left_out(replica)? {
                 nodes.insert(replica.clone(), self.present_node(replica)?);
             }
         }
@@ -99,11 +99,24 @@ impl Plan<'_> {
         Ok(started)
     }
 
-    fn has_database_elsewhere(&self, replica: &ReplicaKey) -> Result<bool> {
+    fn is_left_out(&self, replica: &ReplicaKey) -> Result<bool> {
+        if !self.has_no_volume(replica)? {
+            return Ok(false);
+        }
+        let Some(assignment) = self.read(&ASSIGNMENTS.key(replica))? else {
+            return self.is_dumped(replica);
+        };
+        let is_placed = assignment.node.map(|node| self.is_up(node)).transpose()? == Some(true);
+        Ok(self.is_dumped(replica)? || !is_placed)
+    }
+
+    /// Returns whether a replica neither has a volume to write to, nor will get one.
+    pub(super) fn has_no_volume(&self, replica: &ReplicaKey) -> Result<bool> {
         let defined = self.defined_replica(replica)?;
-        let declared = defined.iter().filter_map(|it| it.spec()).flat_map(|it| &it.volumes);
-        let has_volume = declared.filter(|it| !it.read_only).any(|it| it.may_hold_data());
-        Ok(!has_volume && self.is_dumped(replica)? && self.saved_volumes(replica)?.is_empty())
+        let Some(spec) = defined.as_ref().and_then(|it| it.spec()) else { return Ok(false) };
+        let has_volume = spec.volumes.iter().any(|it| !it.read_only && it.may_hold_data());
+        let has_other_data = spec.has_writable_files() || self.is_dumped(replica)?;
+        Ok(!has_volume && has_other_data && self.saved_volumes(replica)?.is_empty())
     }
 
     /// Returns the node that has a replica's data, or would get it.

@@ -128,6 +128,11 @@ impl Plan<'_> {
                 return refused(message, "name one with `--node`");
             }
         };
+        // No data would bring the replica there, so the restore would wait for ever.
+        if replaces_data && Some(node) != current_node && self.has_no_volume(replica)? {
+            let message = format!("{} has no volume to restore there", replica.generated_name());
+            return refused(message, "leave out `--node`, once `smrctl ps` shows it on a node");
+        }
         if !replaces_data && Some(node) != current_node && self.is_restricted(node)? {
             let allowed =
                 "a manager, or the replica's own node; another worker may not read its backups";

@@ -55,6 +55,8 @@ pub enum RestoreCommand {
     AwaitReplica,
     /// Makes a snapshot of a new dump.
     SaveDump,
+    /// Restarts the replica with the single files of the snapshot, if its own differ.
+    ReplaceWrittenFiles,
     /// Loads the dump into the running replica.
     LoadOnline,
     /// Calls [`Plan::meet`] until that is ready.
@@ -109,7 +111,8 @@ impl Restore {
     /// Begins to load a dump into the running replica. With lost volumes, that must start empty.
     pub fn online(starts_empty: bool) -> Self {
         use RestoreCommand::{
-            AwaitReplica, LoadOnline, MarkIncomplete, SaveDump, SettleData, Verify,
+            AwaitReplica, LoadOnline, MarkIncomplete, ReplaceWrittenFiles, SaveDump, SettleData,
+            Verify,
         };
         const ACCEPT: RestoreCommand = SettleData { is_complete: true };
         if starts_empty {
@@ -117,13 +120,16 @@ impl Restore {
             Self::from_commands(&[
                 Verify,
                 doubt,
+                ReplaceWrittenFiles,
                 MarkIncomplete(false),
                 AwaitReplica,
                 LoadOnline,
                 ACCEPT,
             ])
         } else {
-            Self::from_commands(&[Verify, AwaitReplica, SaveDump, LoadOnline, ACCEPT])
+            // The files come first, because the restart would lose a database that is in no volume.
+            let load = [ReplaceWrittenFiles, AwaitReplica, LoadOnline, ACCEPT];
+            Self::from_commands(&[&[Verify, AwaitReplica, SaveDump][..], &load].concat())
         }
     }
 
@@ -152,6 +158,15 @@ impl Restore {
             }
         }
         Self { remaining }
+    }
+
+    /// Leaves out what guards volumes, for a snapshot that has only single files. One transaction stores those.
+    #[must_use]
+    pub fn without_volumes(mut self) -> Self {
+        use RestoreCommand::{MarkIncomplete, RaiseFence, SettleData};
+        self.remaining
+            .retain(|it| !matches!(it, RaiseFence | MarkIncomplete(_) | SettleData { .. }));
+        self
     }
 
     fn from_commands(commands: &[RestoreCommand]) -> Self {

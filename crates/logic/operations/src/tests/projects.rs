@@ -144,3 +144,28 @@ fn parts_that_share_a_volume_switch_in_turn_and_a_failure_names_both_ways_out() 
     assert!(ways.contains("restore g --snapshot 19700101T034300Z"), "{ways}");
     assert!(ways.contains("restore g --snapshot 19700101T000000Z"), "{ways}");
 }
+
+#[test]
+fn a_service_with_only_a_writable_file_is_a_part_unless_it_has_no_node() {
+    let mut keyspace = project(1, "files");
+    let file = "resources: [{group: g, name: f, key: a, mountPoint: /a, keepChanges: true}]";
+    keyspace.define("web", &format!("replicas: 3, {file}, {BACKUP}"));
+    let web = |index| ReplicaKey::new("g", "web", index);
+    for index in 1..=3 {
+        let assignment = json!({"node": 2, "uid": "u", "generation": 1, "since": keyspace.now()});
+        keyspace.put(&ASSIGNMENTS.key(web(index)), &assignment);
+    }
+    keyspace.put(&smr_keyspace::REPLICA_FILES.key(web(3)), &json!({"hasWrites": true}));
+    let names = |runs: Vec<(smr_model::JobKey, smr_model::JobRun)>| {
+        runs.iter().map(|(job, run)| format!("{}-{}", job.name, run.index)).collect::<Vec<_>>()
+    };
+
+    let parts = keyspace.plan(|plan| plan.request_project_backup("g").unwrap());
+    assert_eq!(names(parts), ["app-1", "db-1", "web-1", "web-3"]);
+
+    keyspace.put(&HEALTH.key(2), &json!({"state": "down", "since": keyspace.now()}));
+    let snapshots = [db(1), web(1)].map(|it| (it, "abcd".to_owned())).into();
+    let request = ProjectRestoreRequest { snapshots, ..ProjectRestoreRequest::default() };
+    let parts = keyspace.plan(|plan| plan.request_project_restore("g", &request).unwrap());
+    assert_eq!(names(parts), ["db-1"]);
+}

@@ -257,6 +257,11 @@ pub struct ContainersSpec {
 }
 
 impl ContainersSpec {
+    /// Returns whether it mounts a single file whose changes are data.
+    pub fn has_writable_files(&self) -> bool {
+        self.resources.iter().any(|file| file.keep_changes && !file.read_only)
+    }
+
     /// Returns whether a check or a route shows that a replica works. Otherwise only its running process does.
     pub fn has_readiness_signal(&self) -> bool {
         !self.readiness.is_empty() || !self.routes.is_empty()

@@ -172,11 +172,18 @@ impl<'a> Execution<'a> {
             }
             RestoreCommand::CopyBack => {
                 let files = self.staged.get_or_init(|| snapshot.saved_files());
-                backups.replace_files(files, coverage).await.map_err(with_way_back)?;
-                backups.restore_written_files(&snapshot.written, files).await.map_err(with_way_back)
+                if !snapshot.listed.has_only_written_files() {
+                    backups.replace_files(files, coverage).await.map_err(with_way_back)?;
+                }
+                let staged = Some(files.selector.as_str());
+                backups.restore_written_files(snapshot, staged).await.map_err(with_way_back)
             }
             RestoreCommand::LoadInPlace => {
-                self.dump_load()?.load_in_place().await.map(note_effect).map_err(with_way_back)
+                self.dump_load()?.load_in_place().await.map(note_effect).map_err(with_way_back)?;
+                backups.restore_written_files(snapshot, None).await.map_err(with_way_back)
+            }
+            RestoreCommand::ReplaceWrittenFiles => {
+                backups.replace_written_files(snapshot).await.map_err(with_way_back)
             }
             RestoreCommand::SettleData { is_complete } => {
                 let sources: Vec<_> = coverage.mounts().iter().map(source_of).collect();
@@ -281,10 +288,10 @@ impl<'a> Execution<'a> {
     async fn save_dump(&self) -> Result {
         let backups = self.own_backups().await?;
         let (id, _) = backups.save_dump(&backups.work.ready_container().await?).await?;
+        let link = backups.save_files_beside_dump().await?;
         let image = backups.replica_image();
-        backups
-            .restic(&Series::tag_arguments(&id, SnapshotKind::BeforeRestore, &image, None))
-            .await?;
+        let tag = Series::tag_arguments(&id, SnapshotKind::BeforeRestore, &image, None);
+        backups.restic(&[tag, link].concat()).await?;
         let listing = backups.open_repository(false).await?;
         let Snapshot { id, .. } = listing.successor(&id).ok_or(Failure::NothingSaved)?.view();
         self.saved.get_or_init(|| id);
@@ -294,12 +301,16 @@ impl<'a> Execution<'a> {
     async fn save_files(&self) -> Result {
         let Self { backups, coverage, .. } = self;
         let first_file = shell(r#"find "$@" ! -type d ! -size 0 | head -n 1"#, coverage.paths());
-        if backups.in_helper(&first_file).await?.is_empty() {
+        let has_volumes = !coverage.mounts().is_empty();
+        if has_volumes && backups.in_helper(&first_file).await?.is_empty() {
             return Ok(());
         }
         let backups = self.own_backups().await?;
         let part = backups.work.part.as_deref();
         let (written, _) = backups.stage_written_files().await?;
+        if written.is_empty() && !has_volumes {
+            return Ok(());
+        }
         let arguments =
             [backups.series.before_restore_arguments(part), coverage.backup_arguments(), written];
         let ended = backups.try_restic(&arguments.concat(), "").await?;

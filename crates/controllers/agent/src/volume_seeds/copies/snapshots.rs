@@ -1,5 +1,7 @@
 //! Takes a replica's copies of single files for a snapshot, and brings them back from one.
 
+mod originals;
+
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
@@ -29,6 +31,7 @@ impl<'a> Staging<'a> {
 }
 
 /// Where this node has the present content of a large copy.
+#[derive(Clone)]
 enum Source {
     Container(String),
     /// A directory in the volume of kept files.
@@ -36,7 +39,7 @@ enum Source {
 }
 
 /// The copies of a replica at one moment, by their paths in the container.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct WrittenFiles {
     files: BTreeMap<String, SavedCopy>,
@@ -44,7 +47,7 @@ pub(crate) struct WrittenFiles {
     sources: BTreeMap<String, Source>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct SavedCopy {
     settled: String,
     /// `None` if it was the project's version.
@@ -72,10 +75,16 @@ impl WrittenFiles {
         self.files.is_empty()
     }
 
-    /// Returns the paths that the service has changed.
-    pub(crate) fn changed_paths(&self) -> Vec<&str> {
-        let changed = self.files.iter().filter(|(_, it)| it.written.is_some() || it.is_large);
-        changed.map(|(path, _)| path.as_str()).collect()
+    /// Returns whether a restore of `saved` would change none of them.
+    pub(crate) fn includes(&self, saved: &Self) -> bool {
+        let version = |it: &SavedCopy| it.written.as_ref().map_or(it.settled.clone(), digest_of);
+        saved.files.iter().all(|(path, saved)| {
+            let Some(present) = self.files.get(path) else { return saved.written.is_none() };
+            let is_unchanged = |it: &SavedCopy| version(it) == it.settled;
+            let is_same = version(present) == version(saved)
+                || (saved.written.is_none() && is_unchanged(present));
+            is_same && !present.is_large && !saved.is_large
+        })
     }
 
     /// Makes `copies` what they were. Returns what the service has written since, or `None` if nothing differs.
