@@ -2,13 +2,116 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use anyhow::Result;
-use smr_integration::{Cluster, Rig, wait};
+use anyhow::{Context as _, Result};
+use smr_integration::{Client, Cluster, Rig, wait};
 
 use super::{
     LIMIT, Postgres, copies, directory, files, hosts_of, operate, refusal, sh, wait_copies,
     wait_output,
 };
+
+/// Returns the name of the first volume that a node has set aside.
+fn aside_volume(client: &Client, node: &str) -> Result<String> {
+    let list: serde_json::Value =
+        serde_json::from_str(&client.ok(&["volume", "ls", "-o", "json"])?)?;
+    let mut all = list["copies"].as_array().into_iter().flatten();
+    let aside = all.find(|it| it["state"] == "aside" && it["node"] == node).context("no copy")?;
+    Ok(aside["sources"][0].as_str().context("no volume")?.to_owned())
+}
+
+#[test]
+fn failovers_and_moves_leave_a_standby_and_the_lost_writes_can_be_mounted() -> Result<()> {
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    let mut cluster = Cluster::prepare(&rig, "")?;
+    crate::workers::join(&mut cluster, 1)?;
+    let fields = "standby: {every: 1h}\n  placement: {constraints: [node.role == worker]}";
+    cluster[1].apply(&files("files", "data", fields))?;
+    let mut home = hosts_of(&rig, "shop-files-1")[0];
+    let inside = |client: &Client, script: &str| sh(client, "shop/shop-files-1", script);
+    let await_standby = |client: &Client, host: u32| {
+        wait("the standby", LIMIT, || match copies(client) {
+            Ok(found) if found.contains(&format!("n{host} standby")) => Ok(()),
+            other => Err(format!("{other:?}\n{:?}", client.smrctl(&["status"]))),
+        })
+    };
+
+    for round in 1..=2 {
+        await_standby(&cluster[1], 5 - home)?;
+        inside(&cluster[1], &format!("echo kept {round} >>/data/file"))?;
+        cluster[1].ok(&["job", "run", "shop/files/volume.standby", "--wait"])?;
+        inside(&cluster[1], &format!("echo lost {round} >>/data/file; sync"))?;
+        cluster.node(home).kill()?;
+        rig[home].power_off()?;
+        wait_output(&cluster[1], &["node", "ls"], "down", true)?;
+        operate(&cluster[1], "failover", "shop/files", &["--yes"])?;
+        rig[home].start_dockerd()?;
+        cluster.node(home).restart()?;
+        home = 5 - home;
+    }
+    for _ in 0..2 {
+        home = 5 - home;
+        await_standby(&cluster[1], home)?;
+        operate(&cluster[1], "move", "shop/files", &[&format!("n{home}")])?;
+    }
+    await_standby(&cluster[1], 5 - home)?;
+    assert_eq!(inside(&cluster[1], "cat /data/file")?, "kept 1\nkept 2\n");
+
+    let aside = aside_volume(&cluster[1], &format!("n{home}"))?;
+    let rescue = format!(
+        "name: rescue\nvolumes: {{old: {{external: true, name: {aside}}}}}\nservices:\n  \
+        shell: {{image: 'busybox:latest', command: sleep 3600, stop_signal: SIGKILL, volumes: ['old:/old']}}\n"
+    );
+    cluster[1].ok(&["apply", &cluster[1].file("compose.yaml", &rescue)?, "--wait"])?;
+    assert_eq!(sh(&cluster[1], "rescue/rescue-shell-1", "cat /old/file")?, "kept 1\nlost 1\n");
+    Ok(())
+}
+
+#[test]
+fn a_service_fails_over_although_the_first_standby_of_its_project_has_failed() -> Result<()> {
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    let mut cluster = Cluster::prepare(&rig, "")?;
+    crate::workers::join(&mut cluster, 1)?;
+    let apply = |client: &Client, top: &str, own: &str| {
+        let project = format!(
+            "name: shop\n{top}\nvolumes: {{db: , web: }}\n\
+            x-idle: &idle {{image: 'busybox:latest', command: sleep 3600, stop_signal: SIGKILL, \
+            deploy: {{placement: {{constraints: [node.role == worker]}}}}}}\n\
+            services:\n  db: {{<<: *idle, volumes: ['db:/rows']}}\n  \
+            web: {{<<: *idle, volumes: ['web:/data'], depends_on: [db], {own}}}\n"
+        );
+        client.ok(&["apply", &client.file("compose.yaml", &project)?, "--wait"])
+    };
+    apply(&cluster[1], "", "x-standby: {every: 1h}")?;
+    let home = hosts_of(&rig, "shop-web-1")[0];
+    let other = format!("n{}", 5 - home);
+    wait_copies(&cluster[1], &[&format!("{other} standby")])?;
+    sh(&cluster[1], "shop/shop-web-1", "echo copied >/data/file")?;
+    cluster[1].ok(&["job", "run", "shop/web/volume.standby", "--wait"])?;
+    sh(&cluster[1], "shop/shop-web-1", "echo later >/data/file")?;
+
+    // The receiver refuses files that are not its own, so the project's copy is never complete.
+    let foreign = [
+        "run",
+        "--rm",
+        "--network=none",
+        "-v",
+        "shop_db:/d",
+        "busybox:latest",
+        "touch",
+        "/d/foreign",
+    ];
+    super::docker(&rig[5 - home], &foreign)?;
+    apply(&cluster[1], "x-standby: {every: 1h}", "")?;
+    wait_copies(&cluster[1], &[&format!("{other} incoming"), &format!("{other} standby")])?;
+    wait_output(&cluster[1], &["operation", "ls"], "failed", true)?;
+
+    cluster.node(home).kill()?;
+    rig[home].power_off()?;
+    wait_output(&cluster[1], &["node", "ls"], "down", true)?;
+    operate(&cluster[1], "failover", "shop/web", &["--yes"])?;
+    assert_eq!(sh(&cluster[1], "shop/shop-web-1", "cat /data/file")?, "copied\n");
+    Ok(())
+}
 
 #[test]
 fn after_a_power_cut_the_standby_has_its_moment_and_the_old_data_is_kept() -> Result<()> {
@@ -51,11 +154,11 @@ fn after_a_power_cut_the_standby_has_its_moment_and_the_old_data_is_kept() -> Re
     assert_eq!(hosts_of(&rig, "shop-db-1"), [3]);
     cluster.node(1).restart()?;
     cluster.wait_ready_of(&[1], &[1, 2, 3])?;
-    assert_eq!(copies(&cluster[1])?, ["n2 diverged"]);
-    assert!(directory(&rig[2], "data")?.join("PG_VERSION").exists());
-    assert!(refusal(&cluster[1], "volume move shop/db n2")?.contains("never overwritten"));
-    cluster[1].ok(&["volume", "discard", "data", "n2", "--yes", "--wait"])?;
-    wait_copies(&cluster[1], &["n2 standby"])?;
+    wait_copies(&cluster[1], &["n2 standby", "n2 aside"])?;
+    let aside = aside_volume(&cluster[1], "n2")?;
+    assert!(directory(&rig[2], &aside)?.join("PG_VERSION").exists());
+    cluster[1].ok(&["volume", "discard", &aside, "n2", "--yes", "--wait"])?;
+    assert_eq!(copies(&cluster[1])?, ["n2 standby"]);
     operate(&cluster[1], "move", "shop/db", &["n2"])?;
     database.assert_rows(copied)?;
     wait_copies(&cluster[1], &["n3 standby"])

@@ -266,6 +266,7 @@ impl ClusterAdmin<'_> {
             INVENTORIES.key(id).delete(),
             VOLUMES.key(id).delete(),
             smr_keyspace::VOLUME_REMOVALS.under(id).delete(),
+            smr_keyspace::ASIDE_COPIES.under(id).delete(),
             DATA_KEY_REPORTS.key(id).delete(),
             smr_keyspace::REJOINING.key(id).delete(),
             smr_keyspace::TROUBLES.key(id).delete(),

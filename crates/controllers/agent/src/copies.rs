@@ -3,6 +3,7 @@
 //! The sender is the run of a job (`send.rs`). The receiver keeps no state between requests but its
 //! helper container (`receive.rs`), and [`Jobs::reconcile_copies`] later promotes or deletes the copy.
 
+mod asides;
 mod copier;
 mod fences;
 mod receive;
@@ -136,6 +137,7 @@ impl Jobs {
         let _guard = self.copies.locks.take(first).await;
         let unchecked = self.control.data().data_plan().unchecked_standby(first)?;
         if let Some(stored) = unchecked {
+            self.finish_joint_update(&stored).await?;
             let error = self
                 .verify(first, &stored.copy)
                 .await
@@ -180,6 +182,34 @@ impl Jobs {
             let _guard = self.copies.locks.take(first).await;
             if !is_recorded()? {
                 self.remove_receiver(first).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// An update of several standbys at once may be committed, although it is not recorded. Each of them
+    /// then has that moment, and must still pass its own check. The caller has the lock of `checked`.
+    async fn finish_joint_update(&self, checked: &StoredCopy) -> Result {
+        let around = self.control.data().data_plan().copy_around(checked)?;
+        let joint = around.as_ref().unwrap_or(checked);
+        let within = self.control.data().data_plan().standbys_within(joint)?;
+        if within.is_empty() {
+            return Ok(());
+        }
+        let _guard = match &around {
+            Some(joint) => Some(self.copies.locks.take(&joint.first).await),
+            None => None,
+        };
+
+        // This also ends the passes that are under way.
+        if self.recover(&joint.first, &joint.copy).await.is_ok() {
+            for StoredCopy { first, copy, .. } in &within {
+                let name = format!("{}.adopter", first.generated_name());
+                let copier = Copier::new(self, first, name.clone(), &copy.set.volumes)?;
+                copier.start(&copy.set, true, &[]).await?;
+                let adopted = copier.run(Command::Adopt).await;
+                self.remove_helper(&name).await?;
+                adopted?;
             }
         }
         Ok(())

@@ -75,6 +75,7 @@ impl Jobs {
                 self.follow(engine),
                 self.follow_fences(),
                 self.reconcile_copies(),
+                self.set_copies_aside(),
                 self.remove_volumes(),
                 self.watch_volumes()
             )

@@ -43,6 +43,7 @@ impl Alerting {
             SCHEDULES.range(),
             VOLUME_DATA.range(),
             COPIES.range(),
+            smr_keyspace::ASIDE_COPIES.range(),
             // Routes and `certkey` objects.
             OBJECTS.range(),
         ];

@@ -11,8 +11,8 @@ use jiff::Timestamp;
 use serde::{Deserialize, de::IgnoredAny};
 use smr_control::{Change, Control, Error, Reflector};
 use smr_keyspace::{
-    ASSIGNMENTS, COPIES, JOB_RUNS, LOCATIONS, OBJECTS, RUNS, SCHEDULES, STOPS, VOLUME_DATA,
-    service_of,
+    ASIDE_COPIES, ASSIGNMENTS, COPIES, JOB_RUNS, LOCATIONS, OBJECTS, RUNS, SCHEDULES, STOPS,
+    VOLUME_DATA, service_of,
 };
 use smr_model::{Health, Kind, ServiceKey};
 use smr_store::{KeyValue, Store};
@@ -37,6 +37,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
         STOPS.range(),
         RUNS.range(),
         COPIES.range(),
+        ASIDE_COPIES.range(),
         LOCATIONS.range(),
         VOLUME_DATA.range(),
     ];
@@ -131,6 +132,8 @@ fn concerned(kv: &KeyValue, known: &BTreeMap<ServiceKey, Timestamp>) -> Option<S
     let own =
         SCHEDULES.key_of(kv).map(|it| it.0).or_else(|| Some(of_replica(JOB_RUNS.key_of(kv)?.0)));
     let own = own.or_else(|| Some(of_replica(COPIES.key_of(kv)?.0)));
+    let aside = || ASIDE_COPIES.key_of(kv).and_then(|_| ASIDE_COPIES.decode(kv).ok());
+    let own = own.or_else(|| Some(of_replica(aside()?.first)));
     let own = own.or_else(|| LOCATIONS.key_of(kv).map(of_replica));
     let other = || {
         ASSIGNMENTS

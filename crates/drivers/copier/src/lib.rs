@@ -9,6 +9,7 @@
 mod frame;
 mod hashes;
 mod image;
+mod local;
 mod receiver;
 mod sender;
 mod socket;
@@ -96,6 +97,12 @@ pub enum Command {
     },
     /// Receiver: finishes a committed update, and fails unless its trees are complete.
     Recover,
+    /// Receiver: takes its trees for complete, because [`Command::Recover`] has succeeded for a set that
+    /// includes them.
+    Adopt,
+    /// Copies the first half of the trees over the second half, unless that takes more than half of the
+    /// room on its disk.
+    Duplicate,
     /// Receiver: empties its trees.
     Clear,
     /// Sender: reports how long a last pass would take.
@@ -192,6 +199,8 @@ impl Task {
                 receiver::receive(self, measure, *journals, input, report)
             }
             Command::Recover => receiver::recover(self, report),
+            Command::Adopt => receiver::adopt(self),
+            Command::Duplicate => local::duplicate(self, measure),
             Command::Clear => receiver::clear(self),
             Command::Estimate => sender::estimate(self, report),
         }?;

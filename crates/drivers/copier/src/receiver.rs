@@ -263,6 +263,15 @@ pub(crate) fn recover(task: &Task, report: &mut dyn FnMut(Report)) -> io::Result
     applied(&directory, digest(task)?).map(drop).ok_or_else(missing)
 }
 
+pub(crate) fn adopt(task: &Task) -> io::Result<()> {
+    let directory = directory(task)?;
+    // Its own journals are for the files that the other update has replaced.
+    remove(&directory.join(JOURNAL))?;
+    remove(&directory.join(COMMITTED))?;
+    write_synced(&directory.join(APPLIED), &(hex::encode(digest(task)?) + "adopted"))?;
+    sync_directory(&directory)
+}
+
 pub(crate) fn clear(task: &Task) -> io::Result<()> {
     let directory = directory(task)?;
     for root in

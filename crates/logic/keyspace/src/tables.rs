@@ -201,6 +201,11 @@ tables! {
         writers: &[Leader, User, NodeInKey], worker: Own, encrypted: &[],
         removed_with: None,
     }
+    /// By node and the name of their first volume, the diverged copies that have made way for a standby.
+    ASIDE_COPIES[(u64, Text)]: smr_model::AsideCopy = "/smr/volume-aside/" {
+        writers: &[Leader, User, Admin, NodeInKey], worker: Own, encrypted: &[],
+        removed_with: None,
+    }
     /// By node and volume name or host path, the identity and condition of the data there.
     VOLUME_DATA[(u64, Text)]: smr_model::VolumeData = "/smr/volume-data/" {
         writers: &[Leader, User, NodeInKey], worker: Own, encrypted: &[],

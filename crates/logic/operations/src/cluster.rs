@@ -1,5 +1,6 @@
 //! What users ask for, and what the leader decides.
 
+mod asides;
 mod copies;
 mod drain;
 mod failover;
@@ -23,9 +24,10 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use smr_keyspace::{COPIES, LOCATIONS, SCHEDULES};
-use smr_model::{JobKey, Kind, ObjectKey, ReplicaKey, Spec};
+use smr_model::{AsideState, JobKey, Kind, ObjectKey, ReplicaKey, Spec};
 
 pub use self::{
+    asides::{AsideTask, StoredAside},
     local_evidence::{Decision, LocalEvidence, StartedContainer},
     members::StopTime,
     moves::CheckedMove,
@@ -42,6 +44,8 @@ pub enum Duty {
     TrackVolumes(ReplicaKey),
     /// Keeps the record of the replica's copy on a node.
     TrackCopy(ReplicaKey, u64),
+    /// Lets a standby overwrite the diverged copy that a node has set aside under this name.
+    KeepAside(u64, String),
     /// Ends the replica's move or the update of its standby, once that is complete or of no use.
     SettleCopy(ReplicaKey),
     /// Gives the replica a standby if it wants one, and fails over when that is due.
@@ -85,6 +89,11 @@ impl Plan<'_> {
                 tracking.push(Duty::TrackCopy(first, node));
             }
         }
+        for StoredAside { node, name: volume, aside } in self.asides()? {
+            if aside.state == AsideState::Copied && aside.first.object() == key {
+                tracking.push(Duty::KeepAside(node, volume));
+            }
+        }
         // A volume joins its project's standby at once, and not at the next update.
         for replica in replicas.clone() {
             if self.defined_replica(&replica)?.is_some_and(|it| it.wants_project_set()) {
@@ -117,6 +126,7 @@ impl Plan<'_> {
         match duty {
             Duty::TrackVolumes(replica) => self.track_volumes(replica).map(|()| None),
             Duty::TrackCopy(first, node) => self.track_copy(first, *node).map(|()| None),
+            Duty::KeepAside(node, name) => self.keep_aside(*node, name).map(|()| None),
             Duty::SettleCopy(replica) => self.settle_copy(replica).map(|()| None),
             Duty::KeepStandby(replica) => self.keep_standby(replica),
             Duty::Schedule(job) => self.schedule(job),

@@ -26,8 +26,8 @@ mod tests;
 
 pub use crate::{
     cluster::{
-        CheckedMove, DataReport, Decision, Duty, LocalEvidence, ProjectRestoreRequest,
-        SnapshotRequest, StartedContainer, StopTime,
+        AsideTask, CheckedMove, DataReport, Decision, Duty, LocalEvidence, ProjectRestoreRequest,
+        SnapshotRequest, StartedContainer, StopTime, StoredAside,
     },
     failure::{Failure, Quote},
     machine::{AllowedUsers, Clock, CopyCommand, Machine, OperationStep, TimeLimit},

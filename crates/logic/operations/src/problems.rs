@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use smr_keyspace::{LOCATIONS, MEMBERS, PROJECT_RESTORES, VOLUME_DATA};
 use smr_model::{
-    Absence, CopyState, LocatedVolume, Reason, ReasonCode, ReplicaKey, Task, VolumeData,
-    docker_names::is_container_key, shell_word,
+    Absence, AsideState, CopyState, LocatedVolume, Reason, ReasonCode, ReplicaKey, Task,
+    VolumeData, docker_names::is_container_key, shell_word,
 };
 use smr_reconcile::{displaced_volumes, is_mounted_by};
 
@@ -115,6 +115,7 @@ impl Plan<'_> {
             };
             problems.push(DataProblem { replicas, node_id, node, source, state, since, reason });
         }
+        problems.extend(self.blocked_standbys()?);
         Ok(problems)
     }
 
@@ -345,6 +346,18 @@ impl Plan<'_> {
                     shell_word(source)
                 ),
             });
+        }
+
+        for stored in self.asides()?.iter().filter(|it| it.aside.state == AsideState::Kept) {
+            let own = stored.aside.volumes.iter().find(|it| it.from.source == source);
+            if let Some(volume) = own.filter(|_| stored.aside.first.group == replica.group) {
+                ways.push(format!(
+                    "A copy from {:.0} is in the volume `{}` on {}, which a service can mount.",
+                    stored.aside.as_of,
+                    volume.name,
+                    self.node_name(stored.node)
+                ));
+            }
         }
 
         let own = data.series.get(&self.series_owner(replica)?);

@@ -1,5 +1,6 @@
 //! Single decisions on a small keyspace. `smr-sim` runs them together, with faults.
 
+mod asides;
 mod identity;
 mod power_off;
 mod project_standbys;
@@ -152,13 +153,13 @@ impl Keyspace {
         self.plan(|plan| plan.runs(JOB_RUNS.query()).unwrap())
     }
 
-    /// Lets the only active run copy everything to node 2.
+    /// Lets the only active run copy everything to the other node.
     fn complete_run(&mut self) {
         let active: Vec<_> = self.runs().into_iter().filter(StoredRun::is_active).collect();
         let [StoredRun { key, .. }] = &active[..] else {
             panic!("{} runs are active", active.len())
         };
-        let copied = Copied { node: 2, as_of: self.now() };
+        let copied = Copied { node: 3 - self.node_id(), as_of: self.now() };
         self.plan(|plan| plan.claim_run(key).unwrap());
         assert!(self.plan(|plan| plan.report_copy(key, copied, &"".into()).unwrap()).is_pending());
         self.lead();

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use smr_keyspace::{
-    COPIES, EVENTS, INVENTORIES, JOB_RUNS, KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS, LOCATIONS,
-    MEMBERS, NODE_SETTINGS, NODES, REPLICA_FILES, RowKey, SEEDED_FILES, STATUSES, SUBNETS,
-    TROUBLES, TRUST, VOLUME_DATA, VOLUME_REMOVALS, VOLUMES, WorkerView, decode, table_of,
+    ASIDE_COPIES, COPIES, EVENTS, INVENTORIES, JOB_RUNS, KEY_REQUESTS, KEYS_APPLIED, LINK_REPORTS,
+    LOCATIONS, MEMBERS, NODE_SETTINGS, NODES, REPLICA_FILES, RowKey, SEEDED_FILES, STATUSES,
+    SUBNETS, TROUBLES, TRUST, VOLUME_DATA, VOLUME_REMOVALS, VOLUMES, WorkerView, decode, table_of,
 };
 use smr_mesh::{LinkReport, Pools};
 use smr_model::{
@@ -113,6 +113,9 @@ impl Worker<'_> {
         }
         if let Some((first, _)) = COPIES.parse(key).filter(|(_, node)| *node == self.id) {
             return self.admit_copy(&COPIES.key((first, self.id)), value, txn);
+        }
+        if let Some((_, name)) = ASIDE_COPIES.parse(key).filter(|(node, _)| *node == self.id) {
+            return self.admit_aside(&ASIDE_COPIES.key((self.id, name)), value, txn);
         }
         if let Some((_, source)) = VOLUME_DATA.parse(key).filter(|(node, _)| *node == self.id) {
             return self.admit_data(&VOLUME_DATA.key((self.id, source)), value, txn);

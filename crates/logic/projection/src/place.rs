@@ -86,6 +86,7 @@ impl Place {
                 .find_map(|table| table.parse(key))
                 .or_else(|| Some(VOLUME_DATA.parse(key)?.0))
                 .or_else(|| Some(VOLUME_REMOVALS.parse(key)?.0))
+                .or_else(|| Some(smr_keyspace::ASIDE_COPIES.parse(key)?.0))
                 .or_else(|| Some(smr_keyspace::SEEDED_FILES.parse(key)?.0))
         };
         Self {

@@ -104,6 +104,33 @@ fn a_worker_may_report_an_unapplied_update_but_not_start_a_failover() {
 }
 
 #[test]
+fn a_worker_answers_a_request_to_set_a_copy_aside_and_drops_no_finished_one() {
+    let key = smr_keyspace::ASIDE_COPIES.key((WORKER, "data.aside")).as_str().to_owned();
+    let record = |state: &str| {
+        let time = "2026-01-01T00:00:00Z";
+        let first = ReplicaKey::new("g", "db", 1);
+        json!({"state": state, "first": first, "since": time, "asOf": time, "volumes": []})
+            .to_string()
+    };
+    for (stored, answer, is_admitted) in [
+        ("requested", Some("copied"), true),
+        ("requested", Some("kept"), false),
+        ("kept", Some("copied"), false),
+        ("kept", None, false),
+        ("discarded", None, true),
+    ] {
+        let value = record(stored).into_bytes();
+        let rows = Rows(vec![KeyValue { key: key.clone(), value, ..KeyValue::default() }]);
+        let op = answer.map_or(Op::delete(key.as_str()), |it| Op::put(key.as_str(), record(it)));
+        assert_eq!(
+            admitted_on(&rows, Txn::new().then(op)).is_ok(),
+            is_admitted,
+            "{stored} {answer:?}"
+        );
+    }
+}
+
+#[test]
 fn a_resumed_mirror_gets_only_the_buckets_that_differ_and_drops_deleted_rows() {
     let row = |number| KeyValue { key: format!("/{number}"), ..KeyValue::default() };
     let mirror: Vec<_> = (0..1000).map(row).collect();

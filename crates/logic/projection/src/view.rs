@@ -48,6 +48,7 @@ impl View {
         ranges.push(EVENTS.under(node).range());
         ranges.push(smr_keyspace::VOLUME_DATA.under(node).range());
         ranges.push(smr_keyspace::VOLUME_REMOVALS.under(node).range());
+        ranges.push(smr_keyspace::ASIDE_COPIES.under(node).range());
         ranges.push(smr_keyspace::SEEDED_FILES.under(node).range());
         for (service, holdings) in catalog.holdings.get(&node).into_iter().flatten() {
             for holding in holdings {

@@ -7,6 +7,7 @@
 //! storage.
 
 pub mod annotations;
+mod aside_copy;
 mod cluster;
 mod container_facts;
 mod definition;
@@ -75,6 +76,7 @@ mod volume_copy;
 mod volume_data;
 mod yaml;
 
+pub use aside_copy::{AsideCopy, AsideState, AsideVolume};
 pub use cluster::{
     Assignment, Availability, BeforeShutdown, DownCause, Health, MachineAccess, Member, NodeHealth,
     NodeRole, NodeSettings, Rollout, RolloutState, TrustedFor,

@@ -175,6 +175,8 @@ reason_codes! {
     DataDoubted: Data,
     /// After a restore of the cluster, another node reports newer data.
     DataDisputed: Data,
+    /// It has no standby, because a diverged copy cannot make way for one.
+    NoStandby: Data,
     /// Its backups are gone from their target.
     BackupsMissing: Data,
     /// Another machine has written into the series of its backups.

@@ -39,7 +39,7 @@ pub struct CopyView {
     pub node_id: u64,
     /// Its name.
     pub node: String,
-    /// `incoming`, `standby`, `old`, `diverged`, `promoted` or `discarded`. `removing` is a volume that its
+    /// `incoming`, `standby`, `old`, `diverged`, `aside`, `promoted` or `discarded`. `removing` is a volume that its
     /// node has yet to delete, and has no replica.
     pub state: String,
     /// The moment that it has, if it is complete.

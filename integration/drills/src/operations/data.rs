@@ -143,7 +143,7 @@ fn restore(drill: &mut Drill, target: Target) -> Result<()> {
 /// Deletes the copies that would be in the way.
 pub(super) fn discard_old_copies(operator: &Operator) -> Result<()> {
     for copy in elements(&read(operator, "smrctl volume ls -o json")?["copies"]) {
-        if copy["state"] == "old" || copy["state"] == "diverged" {
+        if ["old", "diverged", "aside"].iter().any(|state| copy["state"] == *state) {
             operator.must(&format!(
                 "smrctl volume discard {} {} --yes --wait",
                 copy["sources"][0], copy["node"]

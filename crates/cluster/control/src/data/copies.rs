@@ -1,6 +1,7 @@
 //! Requests about copies: listing them, failing over to one, deleting one, and returning to an old one.
 
-use smr_operations::{Plan, StoredCopy};
+use smr_model::AsideState;
+use smr_operations::{Plan, StoredAside, StoredCopy};
 use smr_planning::Actor;
 use smr_wire::{CopyAction, CopyRequest, CopyView, VolumePlace, VolumePlaced};
 
@@ -26,9 +27,27 @@ impl DataHandle<'_> {
         }
     }
 
+    fn aside_view(self, StoredAside { node, aside, .. }: &StoredAside) -> CopyView {
+        let state = if aside.state == AsideState::Discarded { "discarded" } else { "aside" };
+        CopyView {
+            group: aside.first.group.clone(),
+            replica: aside.first.generated_name(),
+            sources: aside.volumes.iter().map(|it| it.name.clone()).collect(),
+            node_id: *node,
+            node: self.data_plan().node_name(*node),
+            state: state.to_owned(),
+            as_of: Some(aside.as_of),
+            taking_over: false,
+            problem: String::new(),
+        }
+    }
+
     /// Lists the copies in the local copy of the keyspace.
     pub fn copy_views(self) -> Result<Vec<CopyView>, Error> {
-        Ok(self.data_plan().copies()?.iter().map(|stored| self.copy_view(stored)).collect())
+        let (copies, asides) = (self.data_plan().copies()?, self.data_plan().asides()?);
+        let asides = asides.iter().filter(|it| !it.aside.is_pending());
+        let views = copies.iter().map(|stored| self.copy_view(stored));
+        Ok(views.chain(asides.map(|stored| self.aside_view(stored))).collect())
     }
 
     /// Fails over to a copy, or deletes one. Returns it as it was before.
@@ -40,16 +59,20 @@ impl DataHandle<'_> {
         self.control
             .update("volume copy", async |tx| {
                 let change = |plan: &mut Plan<'_>| match &request.action {
-                    CopyAction::Failover(replica) => plan.fail_over(replica),
+                    CopyAction::Failover(replica) => Ok(self.copy_view(&plan.fail_over(replica)?)),
                     CopyAction::Discard(VolumePlace { volume, node, .. }) => {
-                        plan.discard_copy(volume, self.control.nodes().find_member(node)?.id)
+                        let node = self.control.nodes().find_member(node)?.id;
+                        Ok(match plan.discard_aside(volume, node)? {
+                            Some(stored) => self.aside_view(&stored),
+                            None => self.copy_view(&plan.discard_copy(volume, node)?),
+                        })
                     }
                 };
-                let (stored, changes) = self.decide(tx, actor, change).await?;
+                let (view, changes) = self.decide(tx, actor, change).await?;
                 if !request.dry_run {
                     tx.add(changes);
                 }
-                Ok(self.copy_view(&stored))
+                Ok(view)
             })
             .await
     }

@@ -72,6 +72,8 @@ pub(super) struct Copier<'a> {
     jobs: &'a Jobs,
     first: &'a ReplicaKey,
     name: String,
+    /// The name of the volume that it remembers things in.
+    pub(super) state: String,
     pub(super) image: &'static Image,
     roots: Vec<Root>,
 }
@@ -91,6 +93,7 @@ impl<'a> Copier<'a> {
             jobs,
             first,
             name,
+            state: state_volume(first),
             image,
             roots: mounts(volumes).into_iter().map(root).collect(),
         })
@@ -111,18 +114,28 @@ impl<'a> Copier<'a> {
 
     /// Starts the helper in place of an earlier one. It fails if one of `host_paths` is missing.
     pub(super) async fn start(&self, set: &DataSet, sends: bool, host_paths: &[String]) -> Result {
+        lock(&self.jobs.copies.with_state).insert(self.first.clone());
+        self.start_reading(set, if sends { set.volumes.len() } else { 0 }, host_paths).await
+    }
+
+    /// Like [`start`](Self::start), and only reads the first `count` volumes. Its caller removes its state.
+    pub(super) async fn start_reading(
+        &self,
+        set: &DataSet,
+        count: usize,
+        host_paths: &[String],
+    ) -> Result {
         let engine = self.jobs.engine.as_ref();
         self.jobs.remove_helper(&self.name).await?;
         self.load_image().await?;
-        lock(&self.jobs.copies.with_state).insert(self.first.clone());
         let mut mounts = mounts(&set.volumes);
-        for mount in &mut mounts {
-            mount.read_only = sends;
-            mount.must_exist = sends;
+        for mount in mounts.iter_mut().take(count) {
+            mount.read_only = true;
+            mount.must_exist = true;
         }
         mounts.push(Mount {
             kind: MountKind::Volume,
-            source: state_volume(self.first),
+            source: self.state.clone(),
             target: STATE.to_owned(),
             ..Mount::default()
         });
@@ -210,7 +223,7 @@ impl<'a> Copier<'a> {
             self.jobs.engine.exec(&self.name, request).await.map_err(engine_failed)?;
         let mut has_started = true;
         if let Some(name) = &task.socket {
-            let volume = self.jobs.engine.volume(&state_volume(self.first)).await;
+            let volume = self.jobs.engine.volume(&self.state).await;
             let directory = volume.ok().flatten().map(|it| it.mount_point).unwrap_or_default();
             (session, has_started) =
                 timeout(STALL_TIMEOUT, socket::attach(session, &directory, name))
@@ -282,7 +295,7 @@ impl<'a> Copier<'a> {
 }
 
 impl Jobs {
-    async fn remove_helper(&self, name: &str) -> Result {
+    pub(super) async fn remove_helper(&self, name: &str) -> Result {
         let remove = async {
             let found = self.engine.inspect(name).await?.filter(is_helper);
             remove_helpers(self.engine.as_ref(), found.into_iter().collect()).await

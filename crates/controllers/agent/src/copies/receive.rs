@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use smr_copier::{Command, Report};
 use smr_keyspace::COPIES;
-use smr_model::{CopyState, MaskedText, SetMember, VolumeCopy, spec::PullPolicy};
+use smr_model::{MaskedText, SetMember, VolumeCopy, spec::PullPolicy};
 use smr_operations::{AllowedUsers, Failure, PassRequest, StoredCopy};
 use smr_reconcile::{Action, Role};
 use tokio::sync::mpsc;
@@ -63,8 +63,8 @@ impl CopyReceiver {
             return jobs.send_pass(request, body).await;
         }
         let first = request.replica.clone();
-        let journals = copy.state == CopyState::Standby;
         let stored = StoredCopy { first: first.clone(), node: request.to, copy: copy.clone() };
+        let journals = jobs.control.data().data_plan().needs_journal(&stored)?;
         let Some(opening) = request.opening.clone() else {
             jobs.run_receiver(&stored, Command::Receive { journals }, Some(body), None).await?;
             return Ok(stream::empty().boxed());

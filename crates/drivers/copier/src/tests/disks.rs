@@ -154,3 +154,56 @@ fn a_lack_of_room_at_the_receiver_is_not_reported_as_that_of_the_sender() {
     let report = failure_report(error);
     assert!(matches!(report, Report::ReceiverFailed(why) if why.contains("room for 1 MB")));
 }
+
+/// Runs a command on the trees of several ends, with the state and the disk of `state`.
+fn run_on_all(
+    ends: &[&End],
+    state: &End,
+    command: Command,
+    mut input: &[u8],
+) -> io::Result<Vec<u8>> {
+    let root = |end: &&End| crate::Root { path: end.tree(), name: "data".into(), claim: None };
+    let roots = ends.iter().map(root).collect();
+    let task = crate::Task { command, roots, state: state.state(), socket: None };
+    let mut output = Vec::new();
+    task.run_on(&|_| Ok(state.disk.get()), &mut input, &mut output, &mut drop).map(|()| output)
+}
+
+#[test]
+fn a_copy_on_the_same_node_is_exact_and_takes_at_most_half_of_the_room() {
+    let (from, to) = (End::new(), End::new());
+    super::change(&from.tree(), &mut fastrand::Rng::with_seed(1), 60);
+    fs::write(from.tree().join("rows"), vec![1; 40_000_000]).unwrap();
+    let before = from.duplicate();
+    fs::write(to.tree().join("of an earlier attempt"), "x").unwrap();
+
+    to.disk.set(disk_with(120_000_000, 90_000));
+    let refusal = run_on_all(&[&from, &to], &to, Command::Duplicate, &[]).unwrap_err();
+    assert!(refusal.to_string().contains("can spare 35 MB"), "{refusal}");
+
+    to.disk.set(ROOMY);
+    run_on_all(&[&from, &to], &to, Command::Duplicate, &[]).unwrap();
+    assert_eq!((before.differences(&to), before.differences(&from)), Default::default());
+}
+
+#[test]
+fn a_standby_within_a_joint_copy_is_complete_before_and_after_its_first_update() {
+    let ((web, standby), db, joint) = (with_standby(), End::new(), End::new());
+    let send = |command, input: &[u8]| run_on_all(&[&db, &web], &db, command, input).unwrap();
+    let receive = |command, input: &[u8]| run_on_all(&[&joint, &standby], &joint, command, input);
+    fs::write(web.tree().join("rows"), "second one").unwrap();
+
+    let listing = receive(Command::List { update: String::new(), journals: true }, &[]).unwrap();
+    send(Command::Learn, &listing);
+    receive(RECEIVE, &send(Command::Send { commit: None, spools: false }, &[])).unwrap();
+    standby.run(Command::Recover, &[]).unwrap();
+    assert_eq!(rows(&standby), "first");
+
+    let last = send(Command::Send { commit: Some("2".to_owned()), spools: false }, &[]);
+    receive(RECEIVE, &last).unwrap();
+    standby.run(Command::Recover, &[]).unwrap_err();
+    receive(Command::Recover, &[]).unwrap();
+    standby.run(Command::Adopt, &[]).unwrap();
+    standby.run(Command::Recover, &[]).unwrap();
+    assert_eq!(rows(&standby), "second one");
+}

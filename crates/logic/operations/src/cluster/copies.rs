@@ -39,7 +39,9 @@ impl Plan<'_> {
         };
         self.refuse_if_data(&stored.copy.set, node, hint)?;
         self.refuse_if_last(&stored)?;
-        self.set_state(&stored, CopyState::Discarded)?;
+        self.guard_value(&stored.row_key(), &stored.copy)?;
+        let rest = VolumeCopy { state: CopyState::Discarded, ..self.without_standbys(&stored)? };
+        self.put(&stored.row_key(), &rest);
         self.actor_event(
             "volume_discarded",
             &stored.first,
@@ -108,7 +110,7 @@ impl Plan<'_> {
         // A restore sets a copy aside without moving the data, because that copy may be the newer one.
         let may_be_newer = state == CopyState::Diverged
             && stored.copy.as_of.is_some()
-            && self.written_volumes(placed.first())?.iter().all(|it| it.since < stored.copy.since);
+            && self.is_from_after_arrival(&stored.copy, &placed)?;
         if self.is_intact(&placed)?
             && !may_be_newer
             && !is_failover_stuck
@@ -133,6 +135,15 @@ impl Plan<'_> {
         let action = format!("the old copy of `{volume}` on {name} is its data again; placed");
         self.actor_event("volume_placed", &stored.first, &action);
         Ok(Some(stored.first))
+    }
+
+    /// Returns whether a copy was updated after the data had come to its present node.
+    pub(super) fn is_from_after_arrival(
+        &self,
+        copy: &VolumeCopy,
+        placed: &PlacedSet,
+    ) -> Result<bool> {
+        Ok(self.written_volumes(placed.first())?.iter().all(|it| it.since < copy.since))
     }
 
     /// Returns the part of a set that a copy has. Refuses if a replica would start without one of its volumes.

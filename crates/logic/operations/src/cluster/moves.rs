@@ -195,6 +195,7 @@ impl Plan<'_> {
                         self.record_update(&target, as_of)?;
                     } else {
                         self.delete(&target.row_key());
+                        self.forget_joined(&target)?;
                         self.switch(&placed, target.node)?;
                         if stored.task.is_copy() {
                             self.leave_copy(&placed, CopyState::Old, as_of)?;

@@ -1,8 +1,8 @@
 //! Keeps one standby for each set that wants one.
 
 use jiff::{SignedDuration, Timestamp};
-use smr_keyspace::{MEMBERS, NODE_SETTINGS};
-use smr_model::{CopyState, GoDuration, ReplicaKey, VolumeCopy, spec::Standby};
+use smr_keyspace::{HEALTH, MEMBERS, NODE_SETTINGS, NODES};
+use smr_model::{CopyState, GoDuration, ReplicaKey, Task, VolumeCopy, spec::Standby};
 
 use crate::{
     plan::{Plan, Result, unless_refused},
@@ -76,11 +76,14 @@ impl Plan<'_> {
         let current = standbys.iter().min_by_key(|stored| stored.copy.state == CopyState::Standby);
         let best = self.node_for_standby(wanted, &placed, current)?;
         let wake_at = if best.is_some() { None } else { retry };
+        if best.is_none() {
+            self.make_room_for_standby(wanted, &placed)?;
+        }
         // One in the wrong place is better than none.
         let usable = current.filter(|stored| stored.copy.set.volumes == placed.set.volumes);
         let Some(node) = best.or(usable.map(|it| it.node)) else { return Ok(wake_at) };
         if current.is_some_and(|stored| stored.node == node && stored.copy.set == placed.set) {
-            return Ok(wake_at);
+            return Ok(if self.catch_up(replica, node)? { retry } else { wake_at });
         }
         self.retire(
             standbys
@@ -90,6 +93,33 @@ impl Plan<'_> {
         self.begin_copy(&placed, node, CopyState::Seeding)?;
         self.request_update(replica)?;
         Ok(wake_at)
+    }
+
+    /// An update that has met a reboot of `node` is repeated once that is over, because the next may be
+    /// hours away. Returns whether the last update has failed.
+    fn catch_up(&mut self, replica: &ReplicaKey, node: u64) -> Result<bool> {
+        let updates = self.runs_of(replica)?.into_iter().filter(|it| it.task == Task::Standby);
+        let last = updates.max_by_key(|it| it.key.number).filter(|it| it.run.is_problem());
+        let Some(failed) = last.map(|it| it.run.due) else { return Ok(false) };
+
+        let started = self.read(&NODES.key(node))?.filter(|it| it.engine_ready);
+        let returned = self.read(&HEALTH.key(node))?.map(|it| it.since);
+        let is_back = started.is_some_and(|it| Some(it.started_at).max(returned) > Some(failed));
+        if is_back && self.is_up(node)? {
+            self.request_update(replica)?;
+        }
+        Ok(true)
+    }
+
+    /// Has a diverged copy set aside that keeps a node from getting the standby.
+    fn make_room_for_standby(&mut self, wanted: &Standby, placed: &PlacedSet) -> Result {
+        match self.member_named(&wanted.node)? {
+            None if !wanted.node.is_empty() => Ok(()),
+            Some(node) if node != placed.node && !self.is_being_emptied(node)? => {
+                self.set_copy_aside(placed, Some(node))
+            }
+            _ => self.set_copy_aside(placed, None),
+        }
     }
 
     /// Returns the copies that a schedule updates, and deletes the records of those on removed nodes.

@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use smr_keyspace::{COPIES, NODES, OBJECTS, RELEASES};
-use smr_model::{CopyState, DataLayout, DataSet, ReplicaKey, VolumeCopy};
+use smr_model::{CopyState, DataLayout, DataSet, Feature, ReplicaKey, VolumeCopy};
 use smr_reconcile::pinning_volumes;
 use smr_scheduler::{Cluster, Scheduler};
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The most nodes that are tried for one copy. Each try schedules the whole cluster.
-const MAX_TRIED: usize = 32;
+pub(super) const MAX_TRIED: usize = 32;
 
 impl Plan<'_> {
     /// Returns the best node that fits, or only tries `wanted`.
@@ -54,8 +54,8 @@ impl Plan<'_> {
             let there = || copies.iter().filter(|stored| stored.node == node);
             let base = there().find(|stored| stored.first == *placed.first());
             let is_standby = base.map(|stored| stored.copy.state == CopyState::Standby);
-            // A first copy is not atomic, and would end the standby of a service that has joined the set.
-            let ends_standby = base.is_none()
+            // Over the standby of a service that has joined the set, a first copy needs twice the room.
+            let needs_journal = base.is_none()
                 && there()
                     .any(|it| it.copy.state == CopyState::Standby && placed.set.has(&it.first));
             let replicas = cluster.workloads.iter().flat_map(|it| &it.replicas);
@@ -63,7 +63,7 @@ impl Plan<'_> {
                 + there().filter(|stored| stored.copy.state.receives()).count();
             let (members, gathered) = shares.get(&node).copied().unwrap_or_default();
             let is_foreign = architecture(node) != architecture(placed.node);
-            (is_foreign, Reverse(is_standby), ends_standby, members, Reverse(gathered), load, node)
+            (is_foreign, Reverse(is_standby), needs_journal, members, Reverse(gathered), load, node)
         });
         Ok(nodes)
     }
@@ -151,22 +151,20 @@ impl Plan<'_> {
     /// Returns whether a copy is from before its replica joined this set, and so is a base for the set's copy.
     fn is_part_of(&self, stored: &StoredCopy, placed: &PlacedSet) -> Result<bool> {
         let StoredCopy { first, copy, .. } = stored;
+        // After a move, another member may be the first, and a standby lacks the volumes of earlier releases.
+        let is_own = copy.state == CopyState::Old && copy.set.has(placed.first());
         Ok(placed.set.has(first)
             && may_be_overwritten(copy)
-            && copy.set.sources().all(|source| placed.set.has_source(source))
+            && (is_own || copy.set.sources().all(|source| placed.set.has_source(source)))
             && !self.has_other_data(copy, placed)?
             && !self.is_working_on(first)?)
     }
 
     /// A receiver refuses files that its copy does not own. When sets join or part, those that another
-    /// copy has received pass to this one. With `spares_standbys`, those stay until its next update.
-    fn inherit_files(
-        &mut self,
-        copy: &mut VolumeCopy,
-        placed: &PlacedSet,
-        node: u64,
-        spares_standbys: bool,
-    ) -> Result {
+    /// copy has received pass to this one. A standby among those stays until this one is complete.
+    fn inherit_files(&mut self, copy: &mut VolumeCopy, placed: &PlacedSet, node: u64) -> Result {
+        // An older node would neither use a journal for that, nor end such a standby after a move.
+        let spares_standbys = self.all_nodes_have(Feature::SafeDefaults)?;
         for other in self.copies()? {
             if other.node != node || other.first == *placed.first() {
                 continue;
@@ -175,6 +173,14 @@ impl Plan<'_> {
             let joint = StoredCopy { first: placed.first().clone(), node, copy: copy.clone() };
             if is_part && !(spares_standbys && other.has_joined(&joint)) {
                 self.forget_copy(&other)?;
+                for source in other.copy.owned.iter().filter(|it| !placed.set.has_source(it)) {
+                    if let Some(id) = other.copy.ids.get(source)
+                        && !copy.owned.contains(source)
+                    {
+                        copy.owned.push(source.clone());
+                        copy.ids.insert(source.clone(), id.clone());
+                    }
+                }
             }
 
             for source in other.copy.owned.iter().filter(|it| placed.set.has_source(it)) {
@@ -263,9 +269,7 @@ impl Plan<'_> {
             Some(before) if before.state == CopyState::Standby => before.with_set(set),
             before => VolumeCopy::begun(state, set, before, self.now),
         };
-        // Only the update of a complete standby is atomic, and a move leaves no copy on its target.
-        let spares_standbys = state == CopyState::Seeding && copy.state == CopyState::Standby;
-        self.inherit_files(&mut copy, placed, node, spares_standbys)?;
+        self.inherit_files(&mut copy, placed, node)?;
         self.record_ids(&mut copy, placed.node)?;
         self.put(&row, &copy);
         Ok(())

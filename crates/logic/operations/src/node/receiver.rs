@@ -59,8 +59,10 @@ impl Plan<'_> {
             _ => false,
         };
         let is_sending = may_still_switch(&run) && run.progress.node_id == Some(from);
-        Ok((may_ask && copy.accepts_passes() && is_its_copy && is_sending && from != to)
-            .then_some(copy))
+        let stored = StoredCopy { first: key.replica, node: to, copy };
+        let is_open = stored.copy.accepts_passes()
+            && !self.standbys_within(&stored)?.iter().any(|own| own.copy.is_taking_over());
+        Ok((may_ask && is_open && is_its_copy && is_sending && from != to).then_some(stored.copy))
     }
 
     /// Returns the first replicas of the copied sets whose copy or live data is on this node.

@@ -48,10 +48,16 @@ impl Plan<'_> {
             return Ok(Poll::Pending);
         }
         let all = self.copies()?;
+        // Two receivers would write to the same volumes. What a failed move has left gets no passes.
+        let mut filled = Vec::new();
+        for stored in &all {
+            if stored.copy.state.is_updated() || self.is_working_on(&stored.first)? {
+                filled.push(stored);
+            }
+        }
         copies.retain(|stored| match task {
             Task::Move { to, .. } => stored.node == *to,
-            // Two receivers would write to the same volumes.
-            _ => stored.copy.state.is_updated() && !all.iter().any(|it| stored.has_joined(it)),
+            _ => stored.copy.state.is_updated() && !filled.iter().any(|it| stored.has_joined(it)),
         });
         // Prefer a seeding copy: it replaces the current standby when it is complete.
         if let Some(chosen) =
@@ -62,13 +68,11 @@ impl Plan<'_> {
         if *task != Task::Standby {
             return Err(Failure::CopyDiscarded);
         }
-        let includes_it = |stored: &StoredCopy| {
-            stored.first != *replica
-                && stored.copy.state.is_updated()
-                && stored.copy.set.has(replica)
+        let includes_it = |stored: &&StoredCopy| {
+            stored.first != *replica && stored.copy.state.receives() && stored.copy.set.has(replica)
         };
-        match all.into_iter().find(includes_it) {
-            Some(other) => Ok(Poll::Ready(Destination::CopiedWith(other.first))),
+        match filled.into_iter().find(includes_it) {
+            Some(other) => Ok(Poll::Ready(Destination::CopiedWith(other.first.clone()))),
             None => Err(Failure::NoNodeForStandby(replica.clone())),
         }
     }

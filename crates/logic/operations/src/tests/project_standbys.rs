@@ -161,3 +161,82 @@ fn a_project_does_not_move_away_from_an_outgrown_file_of_one_service() {
     let refusal = keyspace.plan(|plan| plan.check_move(&db(1), Some(2)).unwrap_err());
     assert!(refusal.to_string().contains("above 1 MiB, and cannot leave n1"), "{refusal}");
 }
+
+/// Returns `db`, which is the first of the project, and `web`, which alone has a standby on the only other node.
+fn with_standby_of_web() -> Keyspace {
+    let mut keyspace = Keyspace::new(1, "");
+    keyspace.add_service("web", "standby: {}");
+    keyspace.lead_service("web");
+    keyspace.complete_run();
+    keyspace.lead_service("web");
+
+    keyspace.define("db", TOGETHER);
+    keyspace.define("web", TOGETHER);
+    keyspace
+}
+
+fn start_move(keyspace: &mut Keyspace, to: u64) {
+    keyspace.plan(|plan| {
+        let checked = plan.check_move(&db(1), Some(to)).unwrap();
+        plan.start_move(&checked, GoDuration::from_secs(30), 0).unwrap();
+    });
+}
+
+#[test]
+fn a_standby_stays_usable_until_what_is_copied_over_it_is_complete() {
+    for (is_move, afterwards) in [(false, "db standby data-1,web"), (true, "db old data-1,web")] {
+        let begun = || {
+            let mut keyspace = with_standby_of_web();
+            if is_move {
+                start_move(&mut keyspace, 2);
+            }
+            keyspace.lead_service("web");
+            keyspace.lead();
+            assert_eq!(keyspace.copied(), ["db incoming data-1,web", "web standby web"]);
+            keyspace.plan(|plan| assert!(plan.needs_journal(&plan.copies().unwrap()[0]).unwrap()));
+            keyspace
+        };
+
+        let mut keyspace = begun();
+        keyspace.lose_first_node();
+        let standby = keyspace.plan(|plan| plan.fail_over(&web()).unwrap());
+        keyspace.plan(|plan| plan.report_check(&standby, None).unwrap());
+        keyspace.lead_service("web");
+        assert_eq!(keyspace.node_of(&web()), 2);
+        assert_eq!(keyspace.copied(), ["db incoming data-1", "web diverged web"]);
+
+        let mut keyspace = begun();
+        let key = keyspace.runs().into_iter().find(|it| it.is_active() && it.key.replica == db(1));
+        let (key, copied) = (key.unwrap().key, Copied { node: 2, as_of: keyspace.now() });
+        keyspace.plan(|plan| plan.claim_run(&key).unwrap());
+        let _ = keyspace.plan(|plan| plan.report_copy(&key, copied, &"".into()).unwrap());
+        keyspace.plan(|plan| plan.perform(&Duty::SettleCopy(db(1))).unwrap());
+        assert_eq!(keyspace.copied(), [afterwards]);
+    }
+}
+
+#[test]
+fn discarding_the_unfinished_copy_of_a_project_spares_the_standby_within_it() {
+    let mut keyspace = with_standby_of_web();
+    keyspace.lead();
+    keyspace.plan(|plan| plan.discard_copy("data-1", 2).unwrap());
+    assert_eq!(keyspace.copied(), ["db discarded data-1", "web standby web"]);
+}
+
+#[test]
+fn the_old_copy_of_a_moved_project_is_the_base_of_its_standby_whoever_is_first_now() {
+    let mut keyspace = Keyspace::project();
+    let mut old = keyspace.plan(|plan| plan.copies().unwrap().remove(0));
+    keyspace.plan(|plan| plan.forget_copy(&old).unwrap());
+    let dropped = smr_model::CopiedVolume { source: "zz".to_owned(), is_directory: false };
+    old.copy.set.volumes.push(dropped);
+    old.copy.ids.insert("zz".to_owned(), "id".to_owned());
+    let old = old.copy.completed(CopyState::Old, keyspace.now());
+    keyspace.put(&COPIES.key((web(), 2)), &json!(old));
+
+    keyspace.lead();
+    assert_eq!(keyspace.copied(), ["db incoming data-1,web"]);
+    let mut owned = keyspace.plan(|plan| plan.copies().unwrap().remove(0).copy.owned);
+    owned.sort();
+    assert_eq!(owned, ["data-1", "web", "zz"]);
+}

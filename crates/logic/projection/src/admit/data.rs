@@ -1,7 +1,9 @@
 //! What a worker may report about the data and the copies that it has.
 
 use smr_keyspace::{COPIES, RowKey, VOLUME_REMOVALS};
-use smr_model::{CheckState, CopyState, FailoverCheck, FileRecord, VolumeCopy, VolumeData};
+use smr_model::{
+    AsideCopy, AsideState, CheckState, CopyState, FailoverCheck, FileRecord, VolumeCopy, VolumeData,
+};
 use smr_state::Txn;
 
 use super::{MAX_VALUE_BYTES, Worker, parse, refused_key};
@@ -73,6 +75,30 @@ impl Worker<'_> {
                     _ => {}
                 }
                 key.put(&copy)
+            }
+            _ => return Err(refused_key(key)),
+        };
+        txn.then.push(op);
+        Ok(())
+    }
+
+    /// A worker may answer a request to set its copy aside, and end the record of what it no longer has.
+    pub(super) fn admit_aside(
+        self,
+        key: &RowKey<AsideCopy>,
+        value: Option<&str>,
+        txn: &mut Txn,
+    ) -> Result<(), Error> {
+        let answer = value.map(|value| parse::<AsideCopy>(key, value)).transpose()?;
+        let is_over = |it: &AsideCopy| it.is_pending() || it.state == AsideState::Discarded;
+        let op = match (self.guarded(key, txn)?, answer.map(|it| it.state)) {
+            (stored, None) if stored.as_ref().is_none_or(is_over) => key.delete(),
+            (Some(stored), Some(state @ AsideState::Copied)) if stored.is_pending() => {
+                key.put(&AsideCopy { state, ..stored })
+            }
+            (Some(stored), Some(AsideState::Failed(time, error))) if stored.is_pending() => {
+                let state = AsideState::Failed(time, error.truncated(1000));
+                key.put(&AsideCopy { state, ..stored })
             }
             _ => return Err(refused_key(key)),
         };
