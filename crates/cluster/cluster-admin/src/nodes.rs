@@ -345,7 +345,8 @@ pub(crate) fn patched(old: &NodeSettings, patch: &NodePatch) -> Result<NodeSetti
         return Err(Error::Parameter { name, value, allowed });
     }
     new.moves_volumes = is_drained && (patch.move_volumes || old.moves_volumes);
-    new.forces_members = is_drained && (patch.force || old.forces_members);
+    new.forced =
+        is_drained && (patch.force || (old.forced && old.availability == Availability::Drain));
     new.drained_itself &= patch.availability.is_none();
     new.set_stops_all(is_drained && (patch.stop || old.stops_all));
     for label in &patch.remove_labels {

@@ -151,7 +151,7 @@ impl Controller {
             let Some(member) = set.members.iter().find(|it| it.key == key) else { continue };
             let is_drained = self.nodes.is_drained(node);
             let cause = if is_drained { StopCause::Drain } else { StopCause::Other };
-            let is_forced = is_drained && self.nodes.settings(node).forces_members;
+            let is_forced = is_drained && self.nodes.settings(node).forced;
 
             match may_stop(member, &set.members, cause) {
                 Err(missing) if !is_forced => {

@@ -221,9 +221,9 @@ pub struct NodeSettings {
     /// then nothing is stopped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub moves_to_standbys: bool,
-    /// With `drain`: members leave or stop although others of their set are not ready.
+    /// With `drain`: members leave or stop although others of their set are not ready, and steps although they run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub forces_members: bool,
+    pub forced: bool,
     /// Whether a restricted worker has drained itself. It may undo only such a drain.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drained_itself: bool,

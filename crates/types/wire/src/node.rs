@@ -124,7 +124,7 @@ pub struct NodePatch {
     /// With `drain`: also moves the volumes that pin replicas to the node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub move_volumes: bool,
-    /// With `drain`: members leave or stop even while others of their set are not ready.
+    /// With `drain`: members leave or stop even while others of their set are not ready, and so do steps that run.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
     /// Labels to add or replace.

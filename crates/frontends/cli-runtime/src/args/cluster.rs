@@ -83,7 +83,7 @@ pub struct NodeDrainArgs {
     /// them again
     #[arg(long)]
     pub stop: bool,
-    /// Move or stop members even while others of their set are not ready
+    /// Do not wait for missing members of a set, or for steps that run
     #[arg(long)]
     pub force: bool,
     /// Maximum time to wait

@@ -69,7 +69,10 @@ impl Evacuation {
         let is_pending =
             |replica: &&ReplicaStatus| !self.has_left(replica) && !self.must_stay(replica);
         let describe = |replica: &ReplicaStatus| match replica.node_id == self.node {
-            true if replica.reason.as_ref().is_some_and(|it| it.code == ReasonCode::MemberAway) => {
+            true if replica.reason.as_ref().is_some_and(|it| {
+                matches!(it.code, ReasonCode::MemberAway | ReasonCode::StepRunning)
+            }) =>
+            {
                 line(replica)
             }
             true => format!("{}: still on the node: {}", replica.key, replica.state),

@@ -73,7 +73,7 @@ impl Plan<'_> {
             if in_motion.iter().any(|other| is_sibling(other, members)) {
                 continue;
             }
-            let awaited = if settings.forces_members {
+            let awaited = if settings.forced {
                 None
             } else {
                 self.awaited_replica(members, is_power_off, &just_moved)?

@@ -111,7 +111,8 @@ impl Controller {
     ) -> Option<Reason> {
         let run = self.run_of(name, object, index);
         let message = match run {
-            Run::Idle | Run::Active => return None,
+            Run::Idle => return None,
+            Run::Active => return self.reason_to_end_here(object, index, generation),
             Run::Lost(_) => self.lost_run(name, object)?.message(),
             Run::Abandoned => "its node was removed, and a later release replaces it".to_owned(),
         };
@@ -120,6 +121,24 @@ impl Controller {
             || (matches!(run, Run::Lost(_)) && object.retained_generations().0.contains(&assigned));
 
         is_same_run.then(|| Reason::new(ReasonCode::NodeUnavailable, message))
+    }
+
+    /// Keeps a run on its drained node. The assignment would otherwise forget that node, and with it a
+    /// container that still runs if the node is then lost.
+    fn reason_to_end_here(&self, object: &Object, index: u32, generation: u64) -> Option<Reason> {
+        let (assignment, _) = object.assignments.get(&index)?;
+        let node = assignment
+            .node
+            .filter(|it| self.nodes.is_drained(*it) && self.nodes.is_reachable(*it))?;
+        let must_end = assignment.generation == generation && !self.nodes.settings(node).forced;
+
+        must_end.then(|| {
+            let node = self.nodes.name_of(node);
+            let message = format!(
+                "the drain waits for its end; `smrctl node drain {node} --force` interrupts it"
+            );
+            Reason::new(ReasonCode::StepRunning, message)
+        })
     }
 
     /// Has the migrations on a node placed again, because its health decides whether they may leave it.

@@ -14,6 +14,12 @@ fn movable(file: &str) -> String {
 
 /// Returns a project whose `step` runs on node 2, which has gone down since. Node 1 could run it.
 async fn with_lost(step: &str, file: &str) -> Project {
+    let project = with_running(step, file).await;
+    lose_node(&project.it).await;
+    project
+}
+
+async fn with_running(step: &str, file: &str) -> Project {
     let project = Project::on_nodes(2).await;
     let it = &project.it;
     let paused = NodeSettings { availability: Availability::Pause, ..NodeSettings::default() };
@@ -22,9 +28,12 @@ async fn with_lost(step: &str, file: &str) -> Project {
     it.until("the step", || it.nodes(step) == [2] && it.is_ready(step)).await;
 
     it.set(1, &NodeSettings::default()).await;
+    project
+}
+
+async fn lose_node(it: &Fixture) {
     it.net.kill(2);
     it.until("the loss", || it.health(2).is_some_and(|it| it.state == Health::Down)).await;
-    project
 }
 
 /// Waits until the release with this number names the lost step and the command that cancels it.
@@ -135,4 +144,23 @@ async fn a_step_that_has_ended_before_its_node_was_lost_holds_nothing() {
 
     project.ship(&movable(&shop("2")), ReleaseState::Ready).await;
     assert_eq!(project.it.nodes(STEP), [1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_leaves_a_running_step_on_its_node_so_that_its_loss_is_known() {
+    let project = with_running(STEP, &shop("slow")).await;
+    let it = &project.it;
+
+    it.set(2, &NodeSettings { availability: Availability::Drain, ..NodeSettings::default() }).await;
+    let reason =
+        || it.control.row(&ASSIGNMENTS.key(ReplicaKey::new("g", STEP, 1))).unwrap()?.reason;
+    it.until("the reason", || {
+        reason().is_some_and(|it| it.code == smr_model::ReasonCode::StepRunning)
+    })
+    .await;
+
+    lose_node(it).await;
+    apply(&it.control, &movable(&shop("2"))).await;
+    wait_for_hold(&project, 2, "`smrctl restart g/web-pre-1`").await;
+    assert_eq!(started_steps(&project), ["+web-pre-1:slow"]);
 }
