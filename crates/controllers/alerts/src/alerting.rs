@@ -176,6 +176,11 @@ impl ClusterView {
     pub(crate) async fn read(&mut self, control: &Control, now: Timestamp) -> Result<(), Error> {
         self.replicas = control.replicas().list(&ReplicaQuery::default()).await?.items;
         self.nodes = control.nodes().list().await?.items;
+        let mut settings = control.rows(&smr_keyspace::NODE_SETTINGS)?;
+        settings.retain(|_, it| {
+            it.shutdown.is_some_and(|before| before.availability != smr_model::Availability::Drain)
+        });
+        self.shut_down = settings.into_keys().collect();
         self.exposures = control.admin().exposures(now)?;
         self.rollouts = control.releases().rollouts().await?.1;
         self.stopped = control.releases().stopped_releases()?;

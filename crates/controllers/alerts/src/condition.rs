@@ -41,6 +41,8 @@ const PATIENCE: SignedDuration = SignedDuration::from_mins(1);
 pub(crate) struct ClusterView {
     pub(crate) replicas: Vec<ReplicaStatus>,
     pub(crate) nodes: Vec<NodeView>,
+    /// The nodes that only the shutdown of their machine has drained.
+    pub(crate) shut_down: BTreeSet<u64>,
     /// What each node has reported, by its id.
     pub(crate) troubles: BTreeMap<u64, NodeTroubles>,
     pub(crate) rollouts: Rollouts,

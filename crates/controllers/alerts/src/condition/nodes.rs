@@ -8,8 +8,11 @@ use super::{ClusterView, Condition, Evaluation, some_of};
 
 impl ClusterView {
     pub(super) fn evaluate_nodes(&self, evaluation: &mut Evaluation, now: Timestamp) {
-        // A drained node is under maintenance.
-        for node in self.nodes.iter().filter(|node| node.availability != Availability::Drain) {
+        // A node that a user has drained is under maintenance. Nobody may know of a shutdown.
+        let is_watched = |node: &&NodeView| {
+            node.availability != Availability::Drain || self.shut_down.contains(&node.status.id)
+        };
+        for node in self.nodes.iter().filter(is_watched) {
             let name = &node.status.name;
 
             // The disk has its own alert, so that a low disk does not keep the receivers from being

@@ -117,6 +117,8 @@ fn a_down_node_is_one_alert_that_lists_its_replicas() {
     );
     view.nodes[1].availability = Availability::Drain;
     assert_eq!(objects(&view), [""; 0], "somebody works on it");
+    view.shut_down.insert(2);
+    assert_eq!(objects(&view), ["node/node-2 down"], "it has drained itself, and has not returned");
 }
 
 #[test]
