@@ -29,7 +29,7 @@ fn service(name: &str, fields: &str, script: &str) -> String {
 fn shop() -> String {
     let volume = |name| format!("volumes: [{{type: volume, name: {name}, mountPoint: /data}}]");
     let serve = "mkdir -p /www; echo hello >/www/index.html; exec httpd -f -p 80 -h /www";
-    let hand_over = "trap \"wget -q -T 5 -O /data/answer http://cluster.shop-peer-1.private; exit\" TERM; \
+    let hand_over = "trap \"wget -q -O /data/answer http://cluster.shop-peer-1.private; exit\" TERM; \
                      sleep 9999 & wait";
     let standby = "standby: {node: vm75, every: 1h, failoverAfter: 1m}";
     let killed = "stopSignal: SIGKILL";
@@ -61,7 +61,7 @@ fn start(rig: &Rig, number: u32, token: Option<&str>) -> SystemContainer {
         format!("join = [\"https://{first}:1443\"]\ntoken_file = \"/etc/smr/token\"\n")
     });
     let settings = format!(
-        "[node]\nips = [\"{}\"]\n[api]\nlisten = [\"0.0.0.0:1443\"]\n[cluster]\nlisten = [\"0.0.0.0:9212\"]\n{join}",
+        "[node]\nname = \"vm{number}\"\nips = [\"{}\"]\n[api]\nlisten = [\"0.0.0.0:1443\"]\n[cluster]\nlisten = [\"0.0.0.0:9212\"]\n{join}",
         rig.address_of(number)
     );
     let mut contents = by_hand(rig.dir(), &settings);
@@ -130,7 +130,7 @@ fn a_reboot_drains_unless_no_other_node_can_help_and_a_restart_of_the_service_do
     // A restart of the service.
     let before = machines[0].sh(RUNNING).unwrap();
     machines[0].sh("systemctl restart smr").unwrap();
-    let events = machines[1].until("smrctl events -o json", "shop", LIMIT).unwrap();
+    let events = machines[1].until("smrctl events --no-follow -o json", "shop", LIMIT).unwrap();
     assert!(!events.contains("node_changed"), "{events}");
     let is_pinned =
         |line: &&str| line.starts_with("shop-db-1 ") || line.starts_with("shop-member-1 ");
