@@ -97,6 +97,8 @@ fn start_runtime(name: &str, threads: usize) -> anyhow::Result<Runtime> {
         .worker_threads(threads)
         .max_blocking_threads(32)
         .thread_name(name)
+        // Without optimization, the nested futures of a restore need more than the default of 2 MiB.
+        .thread_stack_size(8 << 20)
         .enable_all()
         .build()
         .context("cannot start the runtime")
