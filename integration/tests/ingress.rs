@@ -4,6 +4,7 @@
 mod acme;
 mod changes;
 mod drains;
+mod entrances;
 mod guards;
 mod ports;
 mod releases;

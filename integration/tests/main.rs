@@ -46,6 +46,7 @@ mod image_nodes;
 mod images;
 mod ingress;
 mod jobs;
+mod keepalived;
 mod lab;
 mod members;
 mod moves;

@@ -158,36 +158,50 @@ pub const RECIPES: &[Recipe] = &[
 ];
 
 /// The images that only tests outside CI need, whose downloads the other runs are spared.
-pub const LARGE_RECIPES: &[Recipe] = &[Recipe {
-    name: "wordpress",
-    suite: None,
-    packages: &["busybox", "php-cli", "php-mysql", "wordpress"],
-    files: &[
-        "usr/bin/php.default",
-        "usr/lib/php/*/ctype.so",
-        "usr/lib/php/*/mysqli.so",
-        "usr/lib/php/*/mysqlnd.so",
-        "usr/lib/php/*/opcache.so",
-        "usr/share/wordpress",
-        "usr/share/zoneinfo",
-    ],
-    links: &[],
-    own: &[
-        (
-            "etc/php.ini",
-            false,
-            "extension=mysqlnd\nextension=mysqli\nextension=ctype\nzend_extension=opcache\ndisplay_errors=stderr\n",
-        ),
-        ("usr/local/bin/install-wordpress", true, include_str!("wordpress-install.php")),
-        ("usr/share/wordpress/wp-config.php", false, include_str!("wordpress-config.php")),
-        ("usr/share/wordpress/wp-content/uploads/", false, ""),
-    ],
-    changes: &[
-        "ENV PHPRC=/etc/php.ini",
-        r#"CMD ["php.default", "-S", "0.0.0.0:80", "-t", "/usr/share/wordpress"]"#,
-        "EXPOSE 80",
-    ],
-}];
+pub const LARGE_RECIPES: &[Recipe] = &[
+    Recipe {
+        name: "wordpress",
+        suite: None,
+        packages: &["busybox", "php-cli", "php-mysql", "wordpress"],
+        files: &[
+            "usr/bin/php.default",
+            "usr/lib/php/*/ctype.so",
+            "usr/lib/php/*/mysqli.so",
+            "usr/lib/php/*/mysqlnd.so",
+            "usr/lib/php/*/opcache.so",
+            "usr/share/wordpress",
+            "usr/share/zoneinfo",
+        ],
+        links: &[],
+        own: &[
+            (
+                "etc/php.ini",
+                false,
+                "extension=mysqlnd\nextension=mysqli\nextension=ctype\nzend_extension=opcache\ndisplay_errors=stderr\n",
+            ),
+            ("usr/local/bin/install-wordpress", true, include_str!("wordpress-install.php")),
+            ("usr/share/wordpress/wp-config.php", false, include_str!("wordpress-config.php")),
+            ("usr/share/wordpress/wp-content/uploads/", false, ""),
+        ],
+        changes: &[
+            "ENV PHPRC=/etc/php.ini",
+            r#"CMD ["php.default", "-S", "0.0.0.0:80", "-t", "/usr/share/wordpress"]"#,
+            "EXPOSE 80",
+        ],
+    },
+    Recipe {
+        name: "keepalived",
+        suite: None,
+        packages: &["busybox", "keepalived", "curl"],
+        files: &["usr/sbin/keepalived", "usr/bin/curl"],
+        links: &[],
+        own: &[
+            ("etc/passwd", false, "root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n"),
+            ("etc/group", false, "root:x:0:\nnogroup:x:65534:\n"),
+        ],
+        changes: &[],
+    },
+];
 
 #[cfg(test)]
 mod tests {

@@ -193,6 +193,7 @@ pub(crate) async fn run(
             pack_keys: pack_keys.clone(),
             dashboard: dashboard.clone(),
             restricts_workers: true,
+            has_address_hook: config.http.address_hook.is_some(),
             manager_keys: crate::worker::manager_keys(&config).map(str::to_owned).collect(),
         };
 

@@ -390,6 +390,11 @@ pub(crate) fn check_labels(patch: &NodePatch) -> Result<(), Error> {
         if value.len() > 253 {
             return invalid(value, "values of at most 253 characters");
         }
+        if name == smr_model::PUBLIC_ADDRESS_LABEL
+            && smr_model::parse_public_addresses(value).is_none()
+        {
+            return invalid(value, "IP addresses separated by commas, or `none`, in this label");
+        }
     }
     Ok(())
 }

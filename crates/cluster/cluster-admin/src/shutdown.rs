@@ -84,6 +84,9 @@ impl ClusterAdmin<'_> {
         if settings.moves_to_standbys {
             awaited.push("the moves to standbys".to_owned());
         }
+        if self.control.nodes().visited_nodes()?.contains(&me) {
+            awaited.push("the address hook".to_owned());
+        }
 
         // With fewer than three voters, the others have no quorum without this one.
         let voters = self.control.store().status().voters;

@@ -189,6 +189,10 @@ impl ClusterView {
         self.hazards = control.objects().stored_hazards()?;
         (self.routes, self.unavailable) = smr_certificates::route_statuses(control, now).await?;
 
+        // One damaged record must not silence all other alerts.
+        let address_hook = control.row(&smr_keyspace::ADDRESS_HOOK).ok().flatten();
+        self.address_hook_failure = address_hook.and_then(|it| it.failure);
+
         let troubles = control.scan(TROUBLES.query())?.kvs;
         self.troubles = TROUBLES.readable(&troubles).map(|(node, it, _)| (node, it)).collect();
 

@@ -3,6 +3,7 @@
 //! One cause is one problem. Whatever suffers from another problem is *covered*: it gets none of its
 //! own, and is named by that of its cause.
 
+mod address_hook;
 mod certificates;
 mod existence;
 mod jobs;
@@ -63,6 +64,7 @@ pub(crate) struct ClusterView {
     pub(crate) unavailable: Vec<smr_wire::RouteView>,
     pub(crate) receivers: Vec<AlertReceiver>,
     pub(crate) exposures: Vec<smr_cluster_admin::Exposure>,
+    pub(crate) address_hook_failure: Option<smr_model::AddressHookFailure>,
     /// Since when this node has had no leader.
     pub(crate) leaderless_since: Option<Timestamp>,
     /// Why this node, which leads, accepts no writes.
@@ -243,6 +245,7 @@ impl ClusterView {
             .conditions
             .extend(self.exposures.iter().map(|it| workers::exposure_condition(it, now)));
         evaluation.conditions.extend(self.hazards.iter().map(hazard_condition));
+        evaluation.conditions.extend(self.address_hook_condition());
         self.evaluate_nodes(&mut evaluation, now);
         self.evaluate_links(&mut evaluation, now);
         self.evaluate_certificates(&mut evaluation, now);

@@ -35,6 +35,7 @@ impl Alerting {
             AUTHORITIES.range(),
             NODE_SETTINGS.range(),
             TROUBLES.range(),
+            smr_keyspace::ADDRESS_HOOK.range(),
             ROLLOUTS.range(),
             RELEASES.range(),
             VERDICTS.range(),

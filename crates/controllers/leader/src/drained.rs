@@ -40,6 +40,7 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
                 continue;
             }
             if !recorded.contains(id)
+                && !term.control().nodes().visited_nodes()?.contains(id)
                 && let Some(remaining) = remaining_if_drained(&term, *id, &settings)?
             {
                 if !was_recorded(&term, *id, name).await? {

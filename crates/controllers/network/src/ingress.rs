@@ -18,7 +18,7 @@ use smr_certificates::Served;
 use smr_control::Report;
 use smr_endpoints::LocalEndpoints;
 use smr_engine::Network;
-use smr_ingress::{Exposures, LocalState, Outages, Plan, Planner};
+use smr_ingress::{Exposures, Isolation, LocalState, Outages, Plan, Planner};
 use smr_mesh::{HostPort, NodeNumber, PortRouting, TransitPath};
 use smr_model::{Event, Kind, ObjectKey, TroubleSubject};
 use smr_proxy::Health;
@@ -62,6 +62,7 @@ struct State {
     started: Instant,
     planner: Planner,
     outages: Outages,
+    isolation: Isolation,
     ports: PublishedPorts,
     http: HttpServer,
     route_health: RouteHealth,
@@ -93,6 +94,7 @@ impl Ingress {
             started: Instant::now(),
             planner: Planner::new(self.context.control.node_id()),
             outages: Outages::default(),
+            isolation: Isolation::default(),
             route_health: RouteHealth::new(http.proxy.clone(), Arc::clone(&self.context.shared)),
             ports,
             http,
@@ -167,7 +169,7 @@ impl Ingress {
 
     /// Makes a plan, and applies it to the proxy and the kernel.
     async fn apply(&self, state: &mut State, exposures: &Exposures, inputs: Inputs) -> Planned {
-        let State { started, planner, outages, ports, http, route_health } = state;
+        let State { started, planner, outages, isolation, ports, http, route_health } = state;
         let started = *started;
         let Inputs { local, networks, docker_ports, transit, unreachable, relays, .. } = &inputs;
         let mut plan = planner.plan(
@@ -180,16 +182,25 @@ impl Ingress {
                 now: started.elapsed(),
             },
         );
-        relays.rewrite(&mut plan, http.configured_ports(), unreachable);
+
+        let lacks_overlay = self.context.config.overlay.enabled && transit.is_none();
+        let is_isolated = relays.is_isolated(&plan, unreachable, lacks_overlay);
+        let down_after = inputs.down_after.unwrap_or(self.context.config.cluster.down_after);
+        let next_refusal =
+            isolation.update(is_isolated, inputs.has_leader, down_after, started.elapsed());
+        let is_refusing = isolation.is_refusing();
+
+        relays.rewrite(&mut plan, http.configured_ports().filter(|_| !is_refusing), unreachable);
         self.taken_ports.update(exposures, docker_ports);
 
         // Start the proxy first: the new rules unpause the ports that the previous process paused.
         http.proxy.set_relays(relays.workers.clone());
-        http.proxy.set_health(self.health(exposures, &inputs, &plan));
-        let mut status = http.apply(&plan, docker_ports);
+        http.proxy.set_health(self.health(exposures, is_isolated));
+        let mut status = if is_refusing { http.refuse() } else { http.apply(&plan, docker_ports) };
+        status.takes_no_visitors =
+            is_refusing || (!plan.routes.is_empty() && http.ports().is_empty());
 
         let dead = dead_nodes(exposures, transit.as_ref(), unreachable);
-        let down_after = inputs.down_after.unwrap_or(self.context.config.cluster.down_after);
         let (mut lost, next_loss) = outages.update(unreachable, down_after, started.elapsed());
         // The overlay notices an outage late on an idle link, and while it tries a relay.
         lost.extend(exposures.silent_nodes().union(&dead));
@@ -201,7 +212,8 @@ impl Ingress {
         route_health.set_routes(&plan);
 
         let retry_at = status.needs_retry.then(|| Instant::now() + RETRY_DELAY);
-        let due = plan.expires_at.into_iter().chain(next_loss).map(|at| started + at);
+        let due =
+            plan.expires_at.into_iter().chain(next_loss).chain(next_refusal).map(|at| started + at);
         let expires_at = due.chain(retry_at).min();
         let has_stale_rules = status.has_stale_rules;
         self.publish(status, plan);
@@ -209,11 +221,10 @@ impl Ingress {
     }
 
     /// Returns what the proxy tells load balancers.
-    fn health(&self, exposures: &Exposures, inputs: &Inputs, plan: &Plan) -> Health {
-        let lacks_overlay = self.context.config.overlay.enabled && inputs.transit.is_none();
+    fn health(&self, exposures: &Exposures, is_isolated: bool) -> Health {
         if exposures.is_drained(self.context.control.node_id()) {
             Health::Drained
-        } else if smr_ingress::is_isolated(&plan.routes, &inputs.unreachable, lacks_overlay) {
+        } else if is_isolated {
             Health::Isolated
         } else {
             Health::Ready
@@ -226,6 +237,8 @@ impl Ingress {
         shared.set_problems("ingress", status.problems);
         shared.set_ports(status.ports);
         shared.set_troubles("ports", status.unserved_ports);
+        let closed = (TroubleSubject::NoVisitors, "no port of routes is open".to_owned());
+        shared.set_troubles("visitors", Vec::from_iter(status.takes_no_visitors.then_some(closed)));
 
         self.record(status.events);
         self.applied.exposed_objects.send_replace(plan.objects);
@@ -282,6 +295,8 @@ struct Status {
     events: Vec<Event>,
     /// The ports that this node could not open, each with the reason.
     unserved_ports: Vec<(TroubleSubject, String)>,
+    /// Whether there are routes, and none of their ports is open.
+    takes_no_visitors: bool,
     /// Whether a problem may go away without any event that this node sees.
     needs_retry: bool,
     /// See [`Planned::has_stale_rules`].

@@ -11,7 +11,8 @@
 //! - `dns_service` serves DNS; `zone_diff` computes zone updates from endpoint changes.
 //! - `services` maintains the kernel rules that forward virtual addresses to ready replicas;
 //!   `service_plan` computes them.
-//! - `ingress` publishes ports on this node and runs the HTTP proxy for routes.
+//! - `ingress` publishes ports on this node and runs the HTTP proxy for routes. On the leader,
+//!   `address_hook` announces the nodes that serve them.
 //! - `applied_revisions` tracks which revision these three reflect. `endpoint_drain` delays stopping
 //!   a container until no node routes to it and its connections are idle, or names what was missing.
 //! - `dead_nodes` resets the connections to nodes that have died. `usable_networks` keeps replicas
@@ -31,6 +32,7 @@
 //! Invariant: a feature that the machine lacks is reported in the status and never prevents the
 //! node from starting.
 
+mod address_hook;
 mod applied_revisions;
 mod backend;
 mod container_routes;
@@ -68,6 +70,7 @@ mod tunnel;
 mod usable_networks;
 mod zone_diff;
 
+pub use address_hook::run_address_hook;
 pub use applied_revisions::{AppliedRevisions, OwnWorkers};
 pub use network::Network;
 pub(crate) use network::NetworkContext;

@@ -7,6 +7,7 @@
 //! Invariant: only a short-lived thread changes its namespace, never the process.
 
 mod directories;
+mod hook;
 mod mounts;
 mod namespace;
 mod socket;

@@ -123,13 +123,16 @@ pub(super) async fn evacuated(
     let mut screen = Screen::new(settings.printer);
     let node = evacuation.node().to_string();
     // Poll the node: watches do not report the old containers of replicas that already moved.
+    let mut awaits_hook = false;
     let empty = async {
         loop {
             match client.node(&node).await {
-                Ok(view) if view.replicas == 0 => return Ok(()),
+                Ok(view) if view.is_vacated() => return Ok(()),
+                Ok(view) => awaits_hook = view.awaits_address_hook,
                 Err(err) if !err.is_transient() => return Err(err.into()),
-                _ => tokio::time::sleep(DRAIN_POLL_INTERVAL).await,
+                Err(_) => {}
             }
+            tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
         }
     };
     let progress = async {
@@ -159,10 +162,11 @@ pub(super) async fn evacuated(
     };
     let outcome: Result<Result<(), Error>, _> = tokio::time::timeout(timeout, race).await;
     screen.clear();
+    let hook = awaits_hook.then(|| "the address hook has yet to lead visitors away".to_owned());
     outcome.map_err(|_| Error::WaitTimeout {
         what: "drained".to_owned(),
         seconds: timeout.as_secs(),
-        missing: evacuation.missing(),
+        missing: evacuation.missing().into_iter().chain(hook).collect(),
     })?
 }
 

@@ -55,6 +55,7 @@ pub(crate) fn describe(subject: &ProblemSubject) -> Value {
         ProblemSubject::Receiver(name) => named("alerts", name, "alert receiver"),
         ProblemSubject::Authority => named("alerts", "Cluster CA", ""),
         ProblemSubject::Cluster
+        | ProblemSubject::AddressHook
         | ProblemSubject::ExposedAuthority
         | ProblemSubject::Trust(_)
         | ProblemSubject::Unsafe(_)

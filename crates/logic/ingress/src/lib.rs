@@ -7,14 +7,17 @@
 //! `smr-network` applies the plan: `smr-host-net` turns ports into kernel rules, and `smr-proxy`
 //! serves routes and the clients that the kernel cannot forward.
 //!
-//! [`find_conflict`] has the rules for which routes may exist together.
+//! [`find_conflict`] has the rules for which routes may exist together. [`entrances`] finds the nodes
+//! that take visitors, and [`AddressHook`] decides when the leader announces them.
 //!
 //! Invariants: clients are sent only to ready replicas, and only through the routes and ports of the
 //! replica's own release. A replica that stops being ready stays reachable for other nodes until
 //! they have had time to notice. Nodes with the same state send a client with affinity to the same
 //! replica.
 
+mod address_hook;
 mod claims;
+mod entrances;
 mod exposures;
 mod failing_routes;
 mod hash;
@@ -26,11 +29,13 @@ mod replica;
 mod route_owners;
 mod slots;
 
+pub use address_hook::{AddressHook, HookStep};
 pub use claims::{Conflict, find_conflict, guard_warnings};
+pub use entrances::{EntranceRecords, Entrances, entrances};
 pub use exposures::{Exposures, ObjectRoute};
 pub use failing_routes::{FailingRoutes, RequestCounts};
 pub use hash::stable_hash;
-pub use outages::{Outages, is_isolated, is_on_any};
+pub use outages::{Isolation, Outages, is_isolated, is_on_any};
 pub use plan::{Backend, Plan, PortPlan, RoutePlan};
 pub use planner::{DRAIN_TIME, LocalState, Planner};
 

@@ -58,6 +58,43 @@ pub fn is_isolated(routes: &[RoutePlan], unreachable: &BTreeSet<u64>, lacks_over
     forwarding().any(|it| lacks_overlay || !it.backends.is_empty()) && !forwarding().any(works)
 }
 
+/// Decides when a node that can forward no request refuses connections.
+///
+/// A client tries a host's next address only if its connection fails. But a node also looks isolated
+/// while the only one with replicas restarts, or has died and is about to be replaced. Clients are
+/// better off waiting for that, which can take longer while the node still has a leader.
+#[derive(Debug, Default)]
+pub struct Isolation {
+    since: Option<Duration>,
+    is_refusing: bool,
+}
+
+impl Isolation {
+    /// How many times `down_after` a node with a leader waits.
+    const PATIENCE_WITH_LEADER: u32 = 3;
+
+    /// Takes the present state. Returns when to call again although nothing changes.
+    pub fn update(
+        &mut self,
+        is_isolated: bool,
+        has_leader: bool,
+        down_after: Duration,
+        now: Duration,
+    ) -> Option<Duration> {
+        self.since = is_isolated.then(|| self.since.unwrap_or(now));
+        let patience = down_after * if has_leader { Self::PATIENCE_WITH_LEADER } else { 1 };
+
+        let due_at = self.since.map(|since| since + patience);
+        self.is_refusing = due_at.is_some_and(|at| self.is_refusing || at <= now);
+        due_at.filter(|_| !self.is_refusing)
+    }
+
+    /// Returns whether the ports of routes must be closed.
+    pub fn is_refusing(&self) -> bool {
+        self.is_refusing
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -79,6 +116,24 @@ mod tests {
         assert_eq!(at(13, &[2]), (vec![], Some(17)));
         assert_eq!(at(15, &[2, 3]), (vec![], Some(17)));
         assert_eq!(at(17, &[2, 3]), (vec![2], Some(19)));
+    }
+
+    #[test]
+    fn a_node_refuses_connections_only_during_an_isolation_that_has_lasted() {
+        let (mut isolation, seconds) = (Isolation::default(), Duration::from_secs);
+        let mut at = |now, is_isolated, has_leader| {
+            let next = isolation.update(is_isolated, has_leader, seconds(5), seconds(now));
+            (isolation.is_refusing(), next.map(|it| it.as_secs()))
+        };
+        assert_eq!(at(0, false, false), (false, None));
+        assert_eq!(at(100, false, false), (false, None), "a lost quorum alone closes nothing");
+        assert_eq!(at(100, true, true), (false, Some(115)));
+        assert_eq!(at(102, true, false), (false, Some(105)));
+        assert_eq!(at(105, true, false), (true, None));
+        assert_eq!(at(106, true, true), (true, None));
+        assert_eq!(at(107, false, false), (false, None));
+        assert_eq!(at(110, true, true), (false, Some(125)));
+        assert_eq!(at(125, true, true), (true, None));
     }
 
     #[test]

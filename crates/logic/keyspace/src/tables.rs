@@ -436,6 +436,11 @@ tables! {
         writers: &[Admin], worker: Nothing, encrypted: &[""],
         removed_with: None,
     }
+    /// The nodes to which `http.address_hook` leads visitors, and whether it works.
+    ADDRESS_HOOK: smr_model::AddressHookState = "/smr/address-hook" {
+        writers: &[Leader], worker: Whole, encrypted: &[],
+        removed_with: None,
+    }
     /// By host, its certificate, the order in progress with its challenge, and past attempts.
     SITES[Text]: Raw = "/smr/site/" {
         writers: &[Leader], worker: Projected, encrypted: &["/certificate/key", "/order/key"],

@@ -345,6 +345,13 @@ pub(crate) const FIELDS: &[Field] = &[
         example: "false",
     },
     Field {
+        key: "http.address_hook",
+        kind: Kind::Path,
+        default: Default::Unset,
+        doc: "Program that leads visitors to the nodes that serve, by editing DNS records or moving a floating address. The leader runs it as `PROGRAM ADDRESS...` whenever that list changes, and after an election. Set it on every manager.",
+        example: "\"/etc/smr/address-hook\"",
+    },
+    Field {
         key: "etcd.enabled",
         kind: Kind::Bool,
         default: Default::Literal("true"),

@@ -19,6 +19,8 @@ pub struct Http {
     pub access_log: AccessLog,
     /// Whether requests go to the nearest replicas.
     pub prefers_near: bool,
+    /// The program that the leader tells which nodes take visitors.
+    pub address_hook: Option<std::path::PathBuf>,
 }
 
 /// The format of the access log.
@@ -40,6 +42,7 @@ impl Http {
             listen_tls: settings.addresses("http.listen_tls").to_vec(),
             trusted: trusted.filter_map(|text| parse_network(text)).collect(),
             prefers_near: settings.bool("http.prefer_near"),
+            address_hook: settings.optional_text("http.address_hook").map(Into::into),
             access_log: match settings.text("http.access_log") {
                 "text" => AccessLog::Text,
                 "json" => AccessLog::Json,

@@ -6,6 +6,7 @@
 //! points. This crate never does I/O, never reads a clock and knows nothing about Docker, HTTP or
 //! storage.
 
+mod address_hook;
 pub mod annotations;
 mod aside_copy;
 mod cluster;
@@ -76,6 +77,9 @@ mod volume_copy;
 mod volume_data;
 mod yaml;
 
+pub use address_hook::{
+    AddressHookFailure, AddressHookState, PUBLIC_ADDRESS_LABEL, parse_public_addresses,
+};
 pub use aside_copy::{AsideCopy, AsideState, AsideVolume};
 pub use cluster::{
     Assignment, Availability, BeforeShutdown, DownCause, Health, MachineAccess, Member, NodeHealth,

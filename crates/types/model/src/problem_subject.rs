@@ -11,6 +11,8 @@ use crate::{JobKey, Kind, OWN_JOB, ObjectKey, ReplicaKey, ServiceKey};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum ProblemSubject {
+    /// `address-hook`: the program in `http.address_hook`.
+    AddressHook,
     /// `api/NODE`: the port of a node's control API.
     ControlPort(String),
     /// `certificate/authority`: the cluster's CA.
@@ -103,9 +105,11 @@ impl ProblemSubject {
     pub fn scope(&self) -> ProblemScope<'_> {
         match self {
             Self::Cluster | Self::Store(_) => ProblemScope::Everything,
-            Self::Authority | Self::ExposedAuthority | Self::Receiver(_) | Self::Other(_) => {
-                ProblemScope::Administration
-            }
+            Self::AddressHook
+            | Self::Authority
+            | Self::ExposedAuthority
+            | Self::Receiver(_)
+            | Self::Other(_) => ProblemScope::Administration,
             Self::ControlPort(node)
             | Self::Certificate(node)
             | Self::Connection(node)
@@ -144,6 +148,7 @@ impl ProblemSubject {
             | Self::Trust(_)
             | Self::Unsafe(_) => true,
             Self::ControlPort(_)
+            | Self::AddressHook
             | Self::Authority
             | Self::Certificate(_)
             | Self::Cluster
@@ -173,6 +178,7 @@ impl ProblemSubject {
         };
 
         Some(match parts[..] {
+            ["address-hook"] => Self::AddressHook,
             ["cluster"] => Self::Cluster,
             ["certificate", "authority"] => Self::Authority,
             ["trust", "certificate", "authority"] => Self::ExposedAuthority,
@@ -226,6 +232,7 @@ impl ProblemSubject {
 impl fmt::Display for ProblemSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::AddressHook => f.write_str("address-hook"),
             Self::ControlPort(node) => write!(f, "api/{node}"),
             Self::Authority => f.write_str("certificate/authority"),
             Self::Certificate(node) => write!(f, "certificate/{node}"),
@@ -284,7 +291,7 @@ mod tests {
 
     use super::*;
 
-    const KNOWN: &str = "api/n1 certificate/authority certificate/n1 cluster connection/n1 \
+    const KNOWN: &str = "address-hook api/n1 certificate/authority certificate/n1 cluster connection/n1 \
         containers/shop/shop-web-1 data/shop/db/n1/srv/db data/shop/db/n1/ disk/n1 gitops/shop/apps \
         example.com/v2/kind/gitops/shop/apps guard/shop/web guard/shop/web/take-over host/n1 job/shop/db \
         job/shop/db/volume.backup lag/n1 link/n1 node/n1 port/n1 receiver/ops release/shop rollout/shop/web \

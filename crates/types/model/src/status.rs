@@ -626,6 +626,9 @@ pub struct NodeStatus {
     /// Always set on a manager. It keeps a manager of 0.6 from trusting workers again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restricts_workers: bool,
+    /// Whether its configuration has `http.address_hook`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_address_hook: bool,
     /// The keys in its configuration that only a manager follows, such as `bootstrap.manifests`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub manager_keys: Vec<String>,

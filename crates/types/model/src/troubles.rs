@@ -33,6 +33,8 @@ pub enum TroubleSubject {
         /// The services behind it, as `GROUP/NAME`.
         services: Vec<String>,
     },
+    /// The cluster has routes, and the node accepts no connection for them. The cause has its own trouble.
+    NoVisitors,
     /// The host has lost a setting that its containers or their clients need.
     Host {
         /// What it has lost, such as `forwarding`.
@@ -95,6 +97,7 @@ impl NodeTroubles {
     pub fn of_restricted_worker(mut self) -> Self {
         self.items.retain(|trouble| match trouble.subject {
             TroubleSubject::Port { .. }
+            | TroubleSubject::NoVisitors
             | TroubleSubject::Host { .. }
             | TroubleSubject::Route { .. }
             | TroubleSubject::SecondWriter { .. }

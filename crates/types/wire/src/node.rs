@@ -73,6 +73,9 @@ pub struct NodeView {
     /// them. They are not counted in `replicas` and do not block the drain.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub staying: u64,
+    /// Whether its drain waits for `http.address_hook` to lead visitors to other nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_address_hook: bool,
     /// CPU reserved by its replicas, in millicores.
     #[serde(default)]
     pub requested_cpu_millis: u64,
@@ -88,6 +91,11 @@ pub struct NodeView {
 }
 
 impl NodeView {
+    /// Returns whether a drain of this node has nothing left to wait for.
+    pub fn is_vacated(&self) -> bool {
+        self.replicas == 0 && !self.awaits_address_hook
+    }
+
     /// Creates a view from a node's own status alone.
     pub fn new(status: NodeStatus) -> Self {
         let effective_labels = status.labels.clone();
@@ -102,6 +110,7 @@ impl NodeView {
             effective_labels,
             replicas: 0,
             staying: 0,
+            awaits_address_hook: false,
             requested_cpu_millis: 0,
             requested_memory: 0,
             inventory: None,

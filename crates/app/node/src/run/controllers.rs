@@ -74,6 +74,7 @@ impl Controllers {
                 ("certificates", certificates),
                 ("expiry", expiry),
                 ("workers", workers),
+                ("address hook", address_hook(config, control)),
             ],
             control: control.clone(),
             pings: Arc::new(Pings {
@@ -84,4 +85,14 @@ impl Controllers {
             settings: cluster::leader_settings(config),
         })
     }
+}
+
+fn address_hook(config: &Config, control: &Control) -> smr_leader::Controller {
+    let (control, program) = (control.clone(), config.http.address_hook.clone());
+    Arc::new(move |term| {
+        let (control, program) = (control.clone(), program.clone());
+        Box::pin(
+            async move { smr_network::run_address_hook(&control, program.as_deref(), term).await },
+        )
+    })
 }

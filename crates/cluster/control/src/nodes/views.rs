@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use smr_keyspace::{
-    ASSIGNMENTS, HEALTH, INVENTORIES, MEMBERS, NODE_SETTINGS, NODES, OBJECTS, STATUSES, encode,
+    ADDRESS_HOOK, ASSIGNMENTS, HEALTH, INVENTORIES, MEMBERS, NODE_SETTINGS, NODES, OBJECTS,
+    STATUSES, encode,
 };
 use smr_model::{Availability, Kind, Member, NodeStatus, ObjectKey, ReplicaKey, Spec};
 use smr_planning::StoredRecord;
@@ -69,6 +70,7 @@ impl NodesHandle<'_> {
         let requested = self.node_loads()?;
         let mut inventories = self.control.rows(&INVENTORIES)?;
         let consensus = self.consensus();
+        let visited = self.visited_nodes()?;
         let mut statuses = self.control.rows(&NODES)?;
         for (id, member) in &members {
             statuses.entry(*id).or_insert_with(|| placeholder_status(member));
@@ -84,6 +86,8 @@ impl NodesHandle<'_> {
             view.member = member;
             view.health = health.remove(&id);
             view.availability = settings.availability;
+            view.awaits_address_hook =
+                settings.availability == Availability::Drain && visited.contains(&id);
             view.effective_labels.extend(settings.labels);
             view.machine = settings.machine;
             view.set_load(requested.get(&id).copied().unwrap_or_default());
@@ -92,6 +96,18 @@ impl NodesHandle<'_> {
             view
         };
         Ok(statuses.into_iter().map(view).collect())
+    }
+
+    /// Returns the nodes to which `http.address_hook` may still lead visitors, so that their drains
+    /// must wait. A leader of the previous release would never end that wait.
+    pub fn visited_nodes(self) -> Result<BTreeSet<u64>, Error> {
+        let Some(state) = self.control.row(&ADDRESS_HOOK)? else { return Ok(BTreeSet::new()) };
+        let leader = self.control.store().leadership().borrow().leader;
+        let is_run = match leader {
+            Some(id) => self.control.row(&NODES.key(id))?.is_none_or(|it| it.has_address_hook),
+            None => true,
+        };
+        Ok(if is_run { state.visited } else { BTreeSet::new() })
     }
 
     /// Returns the replica counts and resource reservations of each node.
@@ -202,6 +218,7 @@ fn placeholder_status(member: &Member) -> NodeStatus {
         labels: BTreeMap::new(),
         started_at: member.joined,
         restricts_workers: false,
+        has_address_hook: false,
         manager_keys: Vec::new(),
         host_bindings: std::collections::BTreeMap::new(),
         rolls_restarts: false,

@@ -44,7 +44,8 @@ impl ClusterView {
             | ProblemSubject::Store(node) => self.nodes.iter().any(|it| it.status.name == *node),
 
             // These cannot be removed, or have no record that would tell a removal from a repair.
-            ProblemSubject::Authority
+            ProblemSubject::AddressHook
+            | ProblemSubject::Authority
             | ProblemSubject::Cluster
             | ProblemSubject::Data { .. }
             | ProblemSubject::Guard(_)

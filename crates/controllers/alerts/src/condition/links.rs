@@ -44,6 +44,7 @@ impl ClusterView {
                 TroubleSubject::ControlPort { .. }
                 | TroubleSubject::SecondWriter { .. }
                 | TroubleSubject::ShadowedName { .. }
+                | TroubleSubject::NoVisitors
                 | TroubleSubject::Route { .. }
                 | TroubleSubject::Unknown => {}
             }

@@ -426,3 +426,32 @@ fn a_paused_container_is_a_problem_unless_a_backup_has_paused_it() {
     view.replicas[0].reason = Some(smr_model::Reason::new(smr_model::ReasonCode::Paused, "paused"));
     assert_eq!(objects(&view), ["containers/shop/shop-web-1 paused"]);
 }
+
+#[test]
+fn an_address_hook_is_a_problem_while_it_fails_or_a_manager_lacks_it() {
+    let state = |hooks: [bool; 2], role: &str, fails: bool| {
+        let nodes = [(1, "voter"), (2, role)].map(|(id, role)| {
+            node(id, |view| {
+                let member =
+                    json!({"id": id, "name": "n", "peer": "", "role": role, "joined": now()});
+                view.member = Some(serde_json::from_value(member).unwrap());
+                view.leader = id == 1;
+                view.status.has_address_hook = hooks[id as usize - 1];
+            })
+        });
+        let failure = smr_model::AddressHookFailure { since: now(), message: String::new() };
+        let view = ClusterView {
+            nodes: nodes.into(),
+            address_hook_failure: fails.then_some(failure),
+            ..ClusterView::default()
+        };
+        let mut conditions = view.evaluate(&BTreeSet::new(), now()).conditions;
+        conditions.remove(&ProblemSubject::AddressHook).map(|it| it.state).unwrap_or_default()
+    };
+
+    assert_eq!(state([true, true], "voter", false), "");
+    assert_eq!(state([true, true], "voter", true), "failing");
+    assert_eq!(state([true, false], "voter", false), "missing");
+    assert_eq!(state([true, false], "worker", false), "");
+    assert_eq!(state([false, false], "voter", true), "");
+}

@@ -187,6 +187,7 @@ pub(crate) async fn admit(control: &Control, id: u64) {
 pub(crate) async fn tell_engine(control: &Control, id: u64, engine_ready: bool) {
     let status = NodeStatus {
         restricts_workers: false,
+        has_address_hook: false,
         manager_keys: Vec::new(),
         host_bindings: std::collections::BTreeMap::new(),
         id,

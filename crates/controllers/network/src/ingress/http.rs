@@ -147,6 +147,21 @@ impl HttpServer {
         status
     }
 
+    /// Closes the ports until the next [`apply`](Self::apply). The host's firewall keeps them open,
+    /// because a dropped packet would make clients wait.
+    pub(super) fn refuse(&mut self) -> Status {
+        if !self.listening.is_empty() {
+            tracing::warn!(
+                "this node reaches no replica of any route, so it refuses their clients"
+            );
+        }
+        self.listening.clear();
+
+        let problem = "this node reaches no replica of any route, so it refuses connections, and \
+            clients try their next address";
+        Status { problems: vec![problem.to_owned()], ..Status::default() }
+    }
+
     fn listen(&mut self, port: HostPort) -> Result<(), String> {
         if self.listening.contains_key(&port) {
             return Ok(());

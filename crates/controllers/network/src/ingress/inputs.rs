@@ -27,6 +27,7 @@ pub(super) struct Inputs {
     pub(super) transit: Option<TransitPath>,
     pub(super) unreachable: BTreeSet<u64>,
     pub(super) relays: RouteRelays,
+    pub(super) has_leader: bool,
 }
 
 /// The caches and channels that the inputs come from.
@@ -42,6 +43,7 @@ pub(super) struct Sources {
     docker_ports: watch::Receiver<HostPorts>,
     pub(super) transit: watch::Receiver<Option<TransitPath>>,
     unreachable: watch::Receiver<BTreeSet<u64>>,
+    leadership: watch::Receiver<smr_store::Leadership>,
 }
 
 impl Sources {
@@ -61,6 +63,7 @@ impl Sources {
             docker_ports: ingress.docker_ports.clone(),
             transit: shared.watch_transit_path(),
             unreachable: shared.unreachable_nodes(),
+            leadership: control.store().leadership(),
         }
     }
 
@@ -80,6 +83,7 @@ impl Sources {
         let docker_ports = self.docker_ports.borrow_and_update().clone();
         let transit = self.transit.borrow_and_update().clone();
         let unreachable = self.unreachable.borrow_and_update().clone();
+        let has_leader = self.leadership.borrow_and_update().leader.is_some();
         Inputs {
             exposures_version: self.exposures_version,
             down_after: self.exposures.down_after(),
@@ -89,6 +93,7 @@ impl Sources {
             transit,
             unreachable,
             relays: self.relays.clone(),
+            has_leader,
         }
     }
 
@@ -102,6 +107,7 @@ impl Sources {
             Ok(()) = self.docker_ports.changed() => {}
             Ok(()) = self.transit.changed() => {}
             Ok(()) = self.unreachable.changed() => {}
+            Ok(()) = self.leadership.changed() => {}
         }
     }
 }

@@ -56,6 +56,20 @@ impl RouteRelays {
         *self = new;
     }
 
+    /// Returns whether this node's own connectivity keeps it from serving any of the plan's routes.
+    pub(super) fn is_isolated(
+        &self,
+        plan: &Plan,
+        unreachable: &BTreeSet<u64>,
+        lacks_overlay: bool,
+    ) -> bool {
+        if !self.is_relay {
+            return smr_ingress::is_isolated(&plan.routes, unreachable, lacks_overlay);
+        }
+        let is_cut_off = self.managers.iter().all(|(id, _)| unreachable.contains(id));
+        !plan.routes.is_empty() && (lacks_overlay || is_cut_off)
+    }
+
     /// On a relay, replaces the plan's routes with relays of `ports`.
     pub(super) fn rewrite(
         &self,

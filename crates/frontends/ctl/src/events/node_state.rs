@@ -119,7 +119,7 @@ fn is_started(node: &NodeView) -> bool {
 }
 
 fn is_drained(node: &NodeView) -> bool {
-    node.availability == Availability::Drain && node.replicas == 0
+    node.availability == Availability::Drain && node.is_vacated()
 }
 
 fn is_compacted(err: &Error) -> bool {

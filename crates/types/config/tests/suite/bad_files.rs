@@ -193,6 +193,10 @@ fn every_error_has_its_message() {
             "smr.toml:2:16: telemetry.allow_remote: \"yes\" is a string; write true or false, e.g. true",
         ),
         (
+            "[http]\naddress_hook = \"hook\"",
+            "smr.toml:2:16: http.address_hook: \"hook\" is not an absolute path; write e.g. \"/etc/smr/address-hook\"",
+        ),
+        (
             "[acme]\ndns_hook = \"hook\"",
             "smr.toml:2:12: acme.dns_hook: \"hook\" is not an absolute path; write e.g. \"/etc/smr/dns-hook\"",
         ),

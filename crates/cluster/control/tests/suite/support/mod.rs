@@ -69,6 +69,7 @@ pub(crate) fn status(name: &str, index: u32) -> ReplicaStatus {
 pub(crate) fn node_status(id: u64) -> NodeStatus {
     NodeStatus {
         restricts_workers: false,
+        has_address_hook: false,
         manager_keys: Vec::new(),
         host_bindings: std::collections::BTreeMap::new(),
         id,
