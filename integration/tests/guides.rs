@@ -141,7 +141,7 @@ fn a_healthy_and_a_crashing_project_look_as_the_guides_show() -> Result<()> {
 
 #[test]
 fn status_names_replicas_on_one_node_and_its_advice_spreads_them() -> Result<()> {
-    const NOTE: &str = "smrctl status | grep 'on one node' || true";
+    const NOTE: &str = "smrctl status | grep -o 'shop/web loses all replicas' || true";
     let Some(rig) = Rig::require(2) else { return Ok(()) };
     let cluster = Cluster::form(&rig, "")?;
     let shell = Shell::new(&rig[1], &cluster[1])?;
@@ -151,9 +151,14 @@ fn status_names_replicas_on_one_node_and_its_advice_spreads_them() -> Result<()>
     assert_eq!(shell.run(".", NOTE)?, "");
 
     shell.run(".", "smrctl node drain n2 --wait; smrctl node uncordon n2")?;
-    shell.until(NOTE, "All replicas on one node: shop/web")?;
+    shell.until(NOTE, "shop/web loses all replicas")?;
+    let report: serde_json::Value =
+        serde_json::from_str(&shell.run(".", "smrctl status -o json")?)?;
+    let risk = serde_json::json!({"node": "n1", "service": "shop/web", "replicas": 2, "cause": "replicas_together"});
+    assert!(report["survival"][0]["risks"].as_array().unwrap().contains(&risk), "{report}");
+    assert_eq!(report["onOneNode"], serde_json::json!(["shop/web"]));
 
-    shell.run(".", "eval $(smrctl status | sed -n 's/.*to spread them: //p')")?;
+    shell.run(".", r"eval $(smrctl status | sed -n 's/.*spread them with `\([^`]*\)`.*/\1/p')")?;
     shell
         .until("smrctl ps | awk '/shop-web-[12] .*running/ {print $1}' | sort | xargs", "n1 n2")?;
     shell.until(NOTE, "")

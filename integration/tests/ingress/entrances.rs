@@ -49,8 +49,7 @@ echo "$*" >>done
 }
 
 fn status(cluster: &Cluster<'_>, node: u32) -> String {
-    // A problem makes the command fail.
-    cluster[node].ok(&["status", "-o", "json"]).unwrap_or_else(|error| format!("{error:#}"))
+    cluster[node].smrctl(&["status", "-o", "json"]).unwrap().stdout
 }
 
 fn deploy(cluster: &Cluster<'_>, host: u32) {
@@ -73,9 +72,9 @@ fn the_address_hook_follows_drains_and_the_loss_of_the_leader() {
     hook.set("hold", true);
     cluster[1].ok(&["node", "drain", "n2"]).unwrap();
     hook.wait_for("begun", &rig, &[1, 3]);
-    let error = cluster[1].ok(&["node", "drain", "n2", "--wait", "--timeout", "1s"]).unwrap_err();
-    assert!(format!("{error:#}").contains("address hook"), "{error:#}");
-    assert!(!cluster[1].ok(&["events"]).unwrap().contains("no replicas remain"));
+    let said = cluster[1].smrctl(&["node", "drain", "n2", "--wait", "--timeout", "3s"]).unwrap();
+    assert!(said.code != 0 && said.stderr.contains("address hook"), "{}", said.stderr);
+    assert!(!cluster[1].ok(&["events", "--no-follow"]).unwrap().contains("no replicas remain"));
 
     hook.set("hold", false);
     cluster[1].ok(&["node", "drain", "n2", "--wait"]).unwrap();

@@ -33,6 +33,11 @@ impl Client {
         self.call(&endpoints::READ_AUDIT, [], query, ()).await
     }
 
+    /// Lists what would not survive the loss of a node.
+    pub async fn survival(&self) -> Result<smr_wire::SurvivalList, Error> {
+        self.call(&endpoints::LIST_SURVIVAL, [], &(), ()).await
+    }
+
     /// Lists what is wrong now.
     pub async fn problems(&self) -> Result<AlertList, Error> {
         self.call(&endpoints::LIST_PROBLEMS, [], &(), ()).await

@@ -10,6 +10,7 @@ pub(crate) mod placement;
 pub(crate) mod report;
 pub(crate) mod starts;
 pub(crate) mod stops;
+pub(crate) mod survival;
 pub(crate) mod views;
 
 use crate::Control;

@@ -95,7 +95,7 @@ fn records(control: &Control) -> anyhow::Result<EntranceRecords> {
 
     // A lease has the resolved address, but exists only with the overlay.
     let leases = control.network().state()?.leases;
-    let leased = leases.iter().filter_map(|(_, it)| Some((it.node()?, it.address())));
+    let leased = leases.values().filter_map(|it| Some((it.node()?, it.address())));
     let peers =
         members.values().filter_map(|it| Some((it.id, it.peer.parse::<SocketAddr>().ok()?.ip())));
 

@@ -91,12 +91,18 @@ async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
             client.past_usage(&errors),
         )
     };
-    let (problems, projects, lists) =
-        tokio::join!(client.problems(), Projects::read(client), lists);
+    let (problems, projects, survival, lists) =
+        tokio::join!(client.problems(), Projects::read(client), client.survival(), lists);
 
     let (problems, projects) = (problems?, projects?);
     let (objects, replicas, nodes, routes, volumes, events, errors) = lists?;
+    let survival = match survival {
+        // A node of the previous release does not know the request.
+        Err(error) if error.code() == Some(Code::NotFound) => Vec::new(),
+        list => list?.items,
+    };
     Ok(Facts {
+        survival,
         now: Timestamp::now(),
         problems: problems.items,
         unreleased_variables: problems.unreleased_variables,
@@ -237,13 +243,6 @@ fn print_nodes_and_risks(printer: Printer, report: &Report, limit: usize) -> Res
             ),
         )?;
     }
-    if !report.on_one_node.is_empty() {
-        print_wrapped(
-            printer,
-            &format!("All replicas on one node: {}", list(&report.on_one_node)),
-        )?;
-        printer.line("  to spread them: smrctl cluster settings rebalance=continuous")?;
-    }
     if !report.unreleased_variables.is_empty() {
         let projects = list(&report.unreleased_variables);
         print_wrapped(printer, &format!("Variables that wait for an apply or sync: {projects}"))?;
@@ -251,7 +250,12 @@ fn print_nodes_and_risks(printer: Printer, report: &Report, limit: usize) -> Res
     if let Some(note) = &report.unnotified {
         print_wrapped(printer, &format!("Note: {note}"))?;
     }
-    Ok(())
+
+    printer.lines((!report.survival.is_empty()).then_some("If a node fails:"))?;
+    for it in report.survival.iter().take(limit) {
+        print_wrapped(printer, &format!("  {}: {}", it.project, it.summary))?;
+    }
+    print_omitted(printer, report.survival.len(), limit)
 }
 
 /// Says how many of a section's `total` lines were left out, if any.

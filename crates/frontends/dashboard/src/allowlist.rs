@@ -17,6 +17,7 @@ const RULES: &[(&Route, &[&str])] = &[
     (&endpoints::EXPLAIN_PLACEMENT.route, &["stale"]),
     (&endpoints::LIST_EVENTS.route, &["resource", "limit", "since", "brief", "stale"]),
     (&endpoints::GET_GITOPS.route, &["stale"]),
+    (&endpoints::LIST_SURVIVAL.route, &["stale"]),
     (&endpoints::LIST_VOLUMES.route, &["stale"]),
     (&endpoints::LIST_JOBS.route, &["stale"]),
     (&endpoints::GET_JOB.route, &["stale"]),

@@ -60,6 +60,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::READ_LINES, history::lines),
         bind(&endpoints::READ_AUDIT, history::audit),
         bind(&endpoints::LIST_PROBLEMS, alerts::problems),
+        bind(&endpoints::LIST_SURVIVAL, alerts::survival),
         bind(&endpoints::LIST_IMAGES, replicas::images),
         bind(&endpoints::LIST_EVENTS, streams::events),
         bind(&endpoints::WATCH, streams::watch),

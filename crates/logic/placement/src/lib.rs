@@ -37,6 +37,7 @@ pub mod release;
 mod returns;
 mod rollout;
 mod start_failures;
+mod survival;
 mod verdict;
 mod volume_removals;
 mod volumes;
@@ -49,4 +50,5 @@ pub use images::{GenerationImages, RecordedImage, RecordedImages, ReplicaNode, T
 pub use membership::RaftMembers;
 pub use nodes::{NODE_PREFIXES, Nodes};
 pub use object::{AppliedObject, GenerationCause};
+pub use survival::{SurvivalFacts, survival};
 pub use volumes::{UnlocatedReplica, VolumeDirectory, VolumeNode, VolumePlacement};

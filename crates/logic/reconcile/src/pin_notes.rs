@@ -265,19 +265,20 @@ fn pin_note(definition: &Definition, spec: &ContainersSpec, pins: &[&Verdict]) -
     causes.extend((pins.len() > MAX_DESCRIBED).then_some("it has more such mounts"));
     let (name, causes) = (display_name(definition, spec), causes.join(", and "));
 
+    let note = format!(
+        "`{name}` does not fail over: {causes}. For a copy on another node, add `x-standby` to a Compose file, \
+         `standby` to a definition, or else the label `io.smr.standby.every=5m`"
+    );
+
     // With the label, a database would start empty on another node.
     if pins.iter().any(|it| is_database_directory(&spec.image, &it.path)) {
-        return format!(
-            "`{name}` does not fail over: {causes}. For a copy on another node, add the label \
-             `io.smr.standby.every=5m`, or `standby` in a definition"
-        );
+        return note;
     }
 
     let paths: Vec<&str> =
         spec.movable_paths().chain(pins.iter().map(|it| it.path.as_str())).collect();
     format!(
-        "`{name}` does not fail over: {causes}. If that data is disposable or on every node, add the label \
-         `{MOVABLE_LABEL}={}`",
+        "{note}. If that data is disposable or on every node, add the label `{MOVABLE_LABEL}={}`",
         paths.join(",")
     )
 }

@@ -35,7 +35,7 @@ pub use explanation::{Explanation, NodeVerdict, Refused};
 pub use matcher::{platform_arch, runs_natively};
 pub use node::Node;
 pub use rules::{HostPort, Request, runs_where_applied};
-pub use scheduler::Scheduler;
+pub use scheduler::{LostReplica, Scheduler, rehearse_losses};
 pub use workload::{KeptContainer, Replica, Workload};
 
 use jiff::Timestamp;

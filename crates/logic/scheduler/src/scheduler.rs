@@ -6,6 +6,7 @@ mod failing_nodes;
 mod gathering;
 mod image_platforms;
 mod load_index;
+mod losses;
 mod members;
 mod next_command;
 mod nodes;
@@ -21,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use smr_model::{Availability, Health, ReplicaKey};
 
+pub use self::losses::{LostReplica, rehearse_losses};
 use self::{
     evaluator::Cache,
     nodes::Nodes,

@@ -166,6 +166,11 @@ endpoints! {
         access: Viewer, stale: true, timeout: true,
         query: (), body: (), response: Json<AlertList>;
 
+    /// List what would not survive the loss of a node, by project.
+    LIST_SURVIVAL: Get "/api/v1/survival",
+        access: Viewer, stale: true, timeout: true,
+        query: (), body: (), response: Json<crate::SurvivalList>;
+
     /// List the images replicas use.
     LIST_IMAGES: Get "/api/v1/images",
         access: Viewer, stale: true, timeout: true,

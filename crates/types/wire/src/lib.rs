@@ -32,6 +32,7 @@ mod rollout;
 pub mod routes;
 mod secret;
 mod stream;
+mod survival;
 mod take_overs;
 mod upgrade;
 mod usage;
@@ -113,6 +114,7 @@ pub use rollout::{
 };
 pub use secret::Secret;
 pub use stream::{EventList, EventQuery, StreamItem, WatchEvent, WatchKind, WatchQuery, Watched};
+pub use survival::{ProjectSurvival, RiskCause, SurvivalList, SurvivalRisk};
 pub use take_overs::{
     HandBackQuery, NeighbourList, NodeNeighbours, SwarmServices, TakeOverLease, TakeOverLeaseState,
     TakeOverPhase, TakeOverRequest, TakeOverView,

@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use serde::Serialize;
 use smr_model::{
-    Availability, Event, Health, Kind, ObjectKey, ProblemScope, ProblemSubject, ReplicaState,
-    ReplicaStatus, ServiceKey, Serving, docker_names::GROUP,
+    Availability, Event, Health, Kind, ObjectKey, ProblemScope, ProblemSubject, ReplicaStatus,
+    ServiceKey, Serving, docker_names::GROUP,
 };
-use smr_wire::{Alert, CopyView, NodeView, Object, PastUsage, RouteView, VolumeView};
+use smr_wire::{
+    Alert, CopyView, NodeView, Object, PastUsage, ProjectSurvival, RouteView, SurvivalRisk,
+    VolumeView,
+};
 
 use super::recovery::way_back;
 use crate::{
@@ -46,6 +49,7 @@ pub(super) struct Facts {
     pub(super) copies: Vec<CopyView>,
     pub(super) events: Vec<Event>,
     pub(super) errors: PastUsage,
+    pub(super) survival: Vec<ProjectSurvival>,
 }
 
 #[derive(Serialize)]
@@ -58,7 +62,9 @@ pub(super) struct Report {
     /// Their names by state.
     pub(super) nodes: BTreeMap<&'static str, Vec<String>>,
     pub(super) without_backup: Vec<String>,
-    /// The services whose replicas all run on one node, although another is ready.
+    /// What the loss of a node would interrupt.
+    pub(super) survival: Vec<ProjectSurvival>,
+    /// Those of its services whose replicas all run on one node. Scripts for 0.6 read this.
     pub(super) on_one_node: Vec<String>,
     /// The projects whose stored variables have changed since their last apply.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -175,6 +181,7 @@ impl Report {
             items,
             nodes,
             without_backup: without_backup.into_iter().collect(),
+            survival: view.survival(),
             on_one_node: view.on_one_node(),
             unreleased_variables: (facts.unreleased_variables.iter())
                 .filter(|group| project.is_none_or(|it| crate::selection::is_named(group, it)))
@@ -208,27 +215,16 @@ impl View<'_> {
             .unwrap_or_else(|| format!("{group}/{name}"))
     }
 
-    /// Replicas do not return to a node that has failed, and several of them look like more safety than they are.
+    fn survival(&self) -> Vec<ProjectSurvival> {
+        let is_selected = |it: &SurvivalRisk| self.includes(&it.service.group, &it.service.name);
+        self.facts.survival.iter().filter(|it| it.risks.iter().any(is_selected)).cloned().collect()
+    }
+
     fn on_one_node(&self) -> Vec<String> {
-        let Facts { nodes, replicas, volumes, .. } = self.facts;
-        if nodes.iter().filter(|node| node_state(node) == "ready").count() < 2 {
-            return Vec::new();
-        }
-
-        let mut places = BTreeMap::<String, Vec<u64>>::new();
-        for ReplicaStatus { key, node_id, .. } in
-            replicas.iter().filter(|it| it.state == ReplicaState::Running)
-        {
-            if self.includes(&key.group, &key.name) {
-                places.entry(self.service(&key.group, &key.name)).or_default().push(*node_id);
-            }
-        }
-        for volume in volumes {
-            places.remove(&self.service(&volume.group, &volume.replica));
-        }
-
-        places.retain(|_, nodes| nodes.len() > 1 && nodes.iter().all(|node| *node == nodes[0]));
-        places.into_keys().collect()
+        let risks = self.facts.survival.iter().flat_map(|it| &it.risks);
+        let services = risks.filter(|it| it.has_replicas_together()).map(|it| &it.service);
+        let selected = services.filter(|it| self.includes(&it.group, &it.name));
+        selected.map(|it| self.service(&it.group, &it.name)).collect()
     }
 
     /// Returns a problem for each project that one command would bring back from a lost node.

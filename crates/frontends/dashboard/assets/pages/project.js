@@ -3,6 +3,8 @@
 import { h } from "../dom.js";
 import { link, to } from "../parts.js";
 import { needRow } from "../problems.js";
+import { prose } from "../prose.js";
+import { ask, every } from "../store.js";
 import { jobs } from "./jobs.js";
 import { logPanel } from "./logs.js";
 import { projectHistory } from "./project_history.js";
@@ -41,6 +43,7 @@ export function project({ name = "", query }, known) {
     h("div", { class: "title" }, heading, state, placement),
     h("p", { class: "urls" }, urls),
     problems.slice(0, PROBLEM_LIMIT).map((need) => needRow(need, known, query.why)),
+    survival(works),
     h("section", { key: "services" }, h("h2", null, "Services"), services),
     applied.length > 0 && releases(name, applied),
     logs(name, applied.length > 0 ? applied : works, query),
@@ -49,6 +52,21 @@ export function project({ name = "", query }, known) {
     jobs(works, query),
   ];
 }
+
+/**
+ * Says what the loss of a node would interrupt. It is only a note, so a failed request shows nothing.
+ * @param {Workload[]} works
+ */
+function survival(works) {
+  const places = works.map((work) => [work.generation, work.nodes]);
+  /** @type {Api.SurvivalList | undefined} */
+  const list = ask("survival", `${places} ${every(30)}`).data;
+  const found = list?.items.find((it) => isAbout(it, works));
+  return found && h("p", { key: "survival", class: "dim" }, "If a node fails: ", prose(found.summary), ".");
+}
+
+/** @param {Api.ProjectSurvival} project @param {Workload[]} works */
+const isAbout = (project, works) => project.risks.some((risk) => works.some(({ key }) => key === risk.service));
 
 /**
  * @param {import("../model.js").Need} need

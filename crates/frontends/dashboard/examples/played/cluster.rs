@@ -234,6 +234,9 @@ impl Played {
                 "health": {"state": if id > 2 && id == self.0.nodes { "down" } else { "ready" }, "since": ago(31), "message": "silent for 31 s"},
             })).collect::<Vec<_>>()}),
             ["problems", ..] => json!({"items": self.problems()}),
+            ["survival", ..] => {
+                json!({"items": [{"project": "shop", "summary": HOSTILE, "risks": [{"service": "shop/web"}]}]})
+            }
             ["alerts", ..] => json!({
                 "items": [{"object": "route/shop.example.com", "state": "no certificate", "reason": HOSTILE, "help": "smrctl get routes", "since": ago(600), "noted": ago(590), "times": 1}],
                 "receivers": [{"name": "ops", "type": "slack", "error": HOSTILE}],

@@ -49,6 +49,12 @@ pub(super) async fn problems(
     Ok(Json(AlertList { items: api.runtime.alerts.problems().await?, ..list }))
 }
 
+pub(super) async fn survival(
+    ReadControl(control): ReadControl,
+) -> Result<Json<smr_wire::SurvivalList>, Failure> {
+    Ok(Json(control.replicas().survival().await?))
+}
+
 pub(super) async fn put_receiver(
     State(api): State<Api>,
     Path(path): Path<ReceiverPath>,

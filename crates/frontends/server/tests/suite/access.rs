@@ -116,6 +116,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/logs", READ),
     ("GET", "/api/v1/audit", "admin node"),
     ("GET", "/api/v1/problems", READ),
+    ("GET", "/api/v1/survival", READ),
     ("GET", "/api/v1/images", READ),
     ("GET", "/api/v1/images/stored", READ),
     ("GET", "/api/v1/images/kept", READ),

@@ -215,6 +215,20 @@ volumes: {data: {name: '{{.Service.Name}}-{{.Task.Slot}}'}}",
 }
 
 #[test]
+fn the_hint_for_replicas_that_share_a_volume_works_in_a_compose_file() {
+    let shared = "kind: containers\nmeta: {group: shop, name: web}\n\
+        spec: {image: web, replicas: 2, volumes: [{type: volume, name: files, mountPoint: /files}]}";
+    let issues = parse(shared, &SourceName::new("shared")).issues;
+    let said: String = issues.iter().map(ToString::to_string).collect();
+    let name = said.split('`').find(|part| part.starts_with("name: ")).expect(&said);
+
+    let services =
+        "services: {web: {image: web, deploy: {replicas: 2}, volumes: ['files:/files']}}";
+    let specs = specs(&format!("{services}\nvolumes: {{files: {{{name}}}}}"));
+    assert_eq!(specs["web"]["volumes"][0]["name"], "shop_web-files-(( .index ))");
+}
+
+#[test]
 fn a_directory_that_is_named_like_a_placeholder_stays_in_use() {
     let text = "services: {db: {image: db, volumes: ['/srv/{{.Task.Slot}}:/data']}}";
     let files = [("compose.yaml", text), ("/srv/{{.Task.Slot}}/table", "rows")];

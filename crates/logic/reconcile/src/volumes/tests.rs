@@ -153,8 +153,9 @@ fn a_pin_is_announced_once() {
     let none = ReplicaVolumes::default();
     assert_eq!(
         notes(DATA, None, &none),
-        "`shop/db` does not fail over: it writes to the volume `data` at `/data`. If that data is disposable or on \
-         every node, add the label `io.smr.movable=/data`"
+        "`shop/db` does not fail over: it writes to the volume `data` at `/data`. For a copy on another node, add \
+         `x-standby` to a Compose file, `standby` to a definition, or else the label `io.smr.standby.every=5m`. If \
+         that data is disposable or on every node, add the label `io.smr.movable=/data`"
     );
     assert_eq!(notes(&format!("{DATA}, user: a"), Some(DATA), &none), "");
     assert_ne!(notes(DATA, Some(&format!("{DATA}, movable: [/data]")), &none), "");
@@ -177,7 +178,7 @@ fn a_pin_is_announced_once() {
 fn a_database_is_never_called_disposable() {
     let none = ReplicaVolumes::default();
     let note = notes(&DATA.replace("/data", "/var/lib/postgresql/data"), None, &none);
-    assert!(note.contains("does not fail over") && !note.contains("movable"), "{note}");
+    assert!(note.contains("`x-standby`") && !note.contains("movable"), "{note}");
 }
 
 #[test]

@@ -376,3 +376,28 @@ proptest! {
         }
     }
 }
+
+proptest! {
+    #[test]
+    fn rehearsed_losses_equal_a_fresh_schedule_without_each_node(nodes in nodes(), objects in objects()) {
+        let cluster = new_cluster(&nodes, &objects, true);
+        let mut settled = Scheduler::from_cluster(&cluster);
+        settled.settle(cluster.now);
+        // A rehearsal does not retry what is pending already.
+        let is_settled = settled.placement().decisions.values().all(|it| it.reason().is_none());
+
+        for (id, lost) in smr_scheduler::rehearse_losses(&cluster, &BTreeMap::new()) {
+            let keys: Vec<_> = lost.iter().map(|it| it.key.clone()).collect();
+            prop_assert_eq!(keys, settled.replicas_on(id));
+
+            let node = nodes.iter().find(|it| it.id == id).unwrap().clone();
+            let mut fresh = settled.clone();
+            fresh.set_node(Node { health: Health::Down, down_since: Some(jiff::Timestamp::MIN), ..node });
+            fresh.settle(cluster.now);
+            for replica in lost.iter().filter(|_| is_settled) {
+                let to = fresh.decision(&replica.key).and_then(|it| it.node());
+                prop_assert_eq!(replica.is_replaced, to.is_some_and(|to| to != id), "{:?}", replica);
+            }
+        }
+    }
+}

@@ -237,7 +237,8 @@ fn warn_if_shared(spec: &ContainersSpec, volume: &Volume, path: &str, problems: 
             format!("{path}.name"),
             "replicas on the same node write to the same volume",
             &format!(
-                "for one volume per replica, use `{}-(( .index ))`, or no name in a Compose file",
+                "to separate them, end its name with `-(( .index ))`; in a Compose file or stack, declare it \
+                 with `name: \"{{{{.Service.Name}}}}-{}-{{{{.Task.Slot}}}}\"` under the top-level `volumes`",
                 volume.name
             ),
         );
