@@ -6,6 +6,9 @@ import psycopg2
 
 MAX_ITEM_BYTES = 200
 
+# PGHOST and PGPASSWORD have the rest. A new primary gets connections a moment before it can write.
+DATABASE = "user=shop dbname=shop connect_timeout=5 target_session_attrs=read-write"
+
 
 def application(request, start_response):
     try:
@@ -34,7 +37,7 @@ def answer(request):
 
 def query(statement, *values):
     """Returns the rows only after the commit, so that no order is acknowledged before it is safe."""
-    with closing(psycopg2.connect(user="shop", dbname="shop", connect_timeout=5)) as connection:
+    with closing(psycopg2.connect(DATABASE)) as connection:
         with connection, connection.cursor() as cursor:
             cursor.execute(statement, values)
             return cursor.fetchall()
