@@ -5,6 +5,7 @@
 //! a repeated call costs one Docker request. Needs `apt-get`, `dpkg-deb`, `tar` and `readelf`, but
 //! neither root nor a chroot.
 
+mod base;
 mod build;
 mod recipes;
 
@@ -16,6 +17,7 @@ use std::{
 use anyhow::{Context, Result};
 
 use crate::{Docker, cache::cache_dir};
+pub use base::install_base;
 pub use recipes::{LARGE_RECIPES, RECIPES, Recipe};
 
 /// The label that holds the stamp of an image's recipe.

@@ -214,6 +214,11 @@ impl<'lab> Node<'lab> {
         Ok(())
     }
 
+    /// Sets an environment variable of the node from its next start on.
+    pub fn set_variable(&mut self, name: &str, value: &str) {
+        self.variables.push((name.to_owned(), value.to_owned()));
+    }
+
     /// Offsets the node's wall clock by `seconds` from its next start on.
     /// [`move_clock`](Self::move_clock) changes the offset later. The monotonic clock is
     /// unaffected.

@@ -14,6 +14,7 @@ mod page;
 mod pause;
 mod services;
 mod ship;
+mod survive;
 mod swarm;
 mod take_over;
 mod traffic;
@@ -35,6 +36,7 @@ const NAMES: &[&str] = &[
     "services",
     "ship",
     "failover",
+    "survive",
     "http",
     "overlay",
     "move",
@@ -54,6 +56,7 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         "services" => services::services(&rig()?),
         "ship" => ship::ship(),
         "failover" => failover::failover(&rig()?),
+        "survive" => survive::survive(rest),
         "http" => http::http(rest),
         "overlay" => overlay::overlay(rest),
         "move" => volume_move::volume_move(&rig()?),
