@@ -6,8 +6,9 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::{Docker, cache::cached_build, packages::run};
 
-/// What only makes the image large: manuals, and PostgreSQL's compiler for expensive queries.
-const EXCLUDED: [&str; 7] = [
+/// What only makes the image large: manuals, and PostgreSQL's compiler for expensive queries. Its
+/// module must go too, or those queries fail, among them one of `pg_rewind`.
+const EXCLUDED: [&str; 8] = [
     "/usr/share/doc/*",
     "/usr/share/info/*",
     "/usr/share/locale/*",
@@ -15,6 +16,7 @@ const EXCLUDED: [&str; 7] = [
     "/usr/lib/*/libLLVM*",
     "/usr/lib/*/libz3*",
     "/usr/lib/postgresql/*/lib/bitcode/*",
+    "/usr/lib/postgresql/*/lib/llvmjit*",
 ];
 
 /// Imports the image `debian:SUITE-slim` with which a Dockerfile begins. Hosts reach no mirror, so it
