@@ -23,7 +23,7 @@ use bollard::{
         MountVolumeOptions, VolumeCreateRequest,
     },
     query_parameters::{
-        CreateContainerOptionsBuilder, RemoveContainerOptionsBuilder,
+        CreateContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
         UploadToContainerOptionsBuilder,
     },
 };
@@ -31,7 +31,7 @@ use jiff::Timestamp;
 use smr_model::{ContainerFile, EngineSpec, FileDirectory, Mount, MountKind};
 use tokio::time::Instant;
 
-use super::{DockerEngine, client::Api, failure::OperationContext, files, mounts};
+use super::{DockerEngine, client::Api, convert, failure::OperationContext, files, mounts};
 use crate::{error::Error, types::Volume};
 
 /// On a container, the label that names its file volume. On a file volume, it holds the volume's
@@ -387,6 +387,33 @@ impl DockerEngine {
         if let Err(error) = removed.await {
             tracing::warn!(%error, "failed to remove a helper container");
         }
+    }
+
+    /// A cancelled operation leaves its helper container, which would keep a volume in use until the
+    /// next sweep. Removes this node's helpers if nothing else uses `volume`, and returns whether it did.
+    pub(super) async fn remove_helpers_holding(
+        &self,
+        context: &OperationContext,
+        volume: &str,
+    ) -> Result<bool, Error> {
+        let filters = HashMap::from([("volume", vec![volume])]);
+        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+        let users = self.connection.call(context, self.connection.limits.read, |api| {
+            let options = options.clone();
+            async move { api.docker.list_containers(Some(options)).await }
+        });
+        let users = users.await?;
+
+        let is_our_helper = |it: &ContainerSummary| {
+            is_helper(it) && self.owner.owns(&convert::sorted(it.labels.clone()))
+        };
+        if users.is_empty() || !users.iter().all(is_our_helper) {
+            return Ok(false);
+        }
+        for id in users.iter().filter_map(|it| it.id.as_deref()) {
+            self.remove_helper(id).await;
+        }
+        Ok(true)
     }
 
     /// Removes a file volume. On failure, a later sweep removes it.

@@ -138,12 +138,18 @@ impl DockerEngine {
         if !is_ours(&volume) {
             return Err(context.not_ours());
         }
-        let result = self
-            .connection
-            .try_call(&context, self.connection.limits.write, |api| async move {
+
+        let remove = || {
+            self.connection.try_call(&context, self.connection.limits.write, |api| async move {
                 api.docker.remove_volume(name, None::<RemoveVolumeOptions>).await
             })
-            .await?;
+        };
+        let mut result = remove().await?;
+        if result.as_ref().is_err_and(|error| is_status(error, 409))
+            && self.remove_helpers_holding(&context, name).await?
+        {
+            result = remove().await?;
+        }
         match result {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) => Ok(()),

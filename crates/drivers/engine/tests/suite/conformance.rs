@@ -101,6 +101,35 @@ async fn a_previously_used_directory_is_not_recreated() {
     }
 }
 
+/// Cancels a read of the volume at each point where it waits for the engine.
+#[tokio::test]
+async fn a_cancelled_read_does_not_keep_a_volume_in_use() {
+    use std::task::Poll;
+    let Some(f) = docker() else { return };
+    let name = f.name("cancelled");
+    let request = smr_engine::VolumeRequest { name: name.clone(), ..Default::default() };
+    f.engine.ensure_volume(&request).await.unwrap();
+
+    let paths = ["a".to_owned()];
+    for allowed_polls in 1.. {
+        let (mut read, mut polls) = (f.engine.volume_files(&name, IMAGE, &paths), 0);
+        let has_finished = std::future::poll_fn(|context| {
+            polls += 1;
+            if polls > allowed_polls {
+                return Poll::Ready(false);
+            }
+            read.as_mut().poll(context).map(|found| found.is_ok())
+        });
+        if has_finished.await {
+            break;
+        }
+        assert!(allowed_polls < 100, "the read never finishes");
+    }
+
+    f.engine.remove_volume(&name).await.unwrap();
+    assert!(!f.engine.volume_exists(&name).await.unwrap());
+}
+
 /// A directory may have submounts, as `/dev` has `/dev/shm`. Engines before version 25 make only
 /// the directory itself read-only, which the manual documents.
 #[tokio::test]
