@@ -313,7 +313,7 @@ impl Object {
         self.current()?.spec()
     }
 
-    fn has_members(&self) -> bool {
+    pub(crate) fn has_members(&self) -> bool {
         self.spec().is_some_and(|it| it.members.is_some())
     }
 

@@ -75,6 +75,8 @@ fn is_at_ease(object: &Object) -> bool {
 
     handover_order(spec) == UpdateOrder::StartFirst
         && spec.reschedule != Reschedule::Never
+        // Members are on separate nodes anyway, so a move would only disturb their set.
+        && !object.has_members()
         && !object.is_rolling
         && !object.is_held
         && assigned.all(|(index, _)| is_ready(index))

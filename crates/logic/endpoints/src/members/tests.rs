@@ -1,3 +1,5 @@
+//! Tests of which members get a set's names and traffic.
+
 use serde_json::{Value, json};
 use smr_keyspace::{HEALTH, OBJECTS, STATUSES};
 use smr_model::ReplicaKey;
