@@ -277,6 +277,7 @@ declare namespace Api {
   interface DataRequest {
     action?: DataAction;
     dryRun?: boolean;
+    force?: boolean;
     from?: string;
     group?: string;
     index?: number;
@@ -673,6 +674,7 @@ declare namespace Api {
     restricted?: boolean;
     role?: NodeRole;
   }
+  type MemberRole = { name: "follower"; since: string } | { name: "primary"; since: string };
   interface MountedPath {
     destination?: string;
     readOnly?: boolean;
@@ -824,6 +826,7 @@ declare namespace Api {
   }
   interface NodePatch {
     availability?: Availability | null;
+    force?: boolean;
     labels?: Record<string, string>;
     machine?: MachineAccess | null;
     moveVolumes?: boolean;
@@ -835,6 +838,7 @@ declare namespace Api {
     addresses: Array<string>;
     arch?: string;
     availability?: Availability;
+    awaitsAddressHook?: boolean;
     commit?: string | null;
     cpus?: number;
     dashboard?: string;
@@ -848,6 +852,7 @@ declare namespace Api {
     engineMessage?: string;
     engineReady: boolean;
     externalNetworks?: Array<string>;
+    hasAddressHook?: boolean;
     health?: NodeHealth | null;
     held?: any | null;
     hostBindings?: Record<string, string>;
@@ -903,6 +908,7 @@ declare namespace Api {
     addresses: Array<string>;
     arch?: string;
     availability?: Availability;
+    awaitsAddressHook?: boolean;
     commit?: string | null;
     cpus?: number;
     dashboard?: string;
@@ -916,6 +922,7 @@ declare namespace Api {
     engineMessage?: string;
     engineReady: boolean;
     externalNetworks?: Array<string>;
+    hasAddressHook?: boolean;
     health?: NodeHealth | null;
     hostBindings?: Record<string, string>;
     id: number;
@@ -1125,6 +1132,11 @@ declare namespace Api {
     node?: string;
     parts?: Array<PartSnapshot>;
   }
+  interface ProjectSurvival {
+    project: string;
+    risks: Array<SurvivalRisk>;
+    summary: string;
+  }
   interface ProjectVariable {
     changed: string;
     name: string;
@@ -1243,6 +1255,7 @@ declare namespace Api {
     imageState?: ImageState;
     interrupted?: boolean;
     key: ReplicaKey;
+    memberSet?: string;
     node: string;
     nodeDown?: boolean;
     nodeId: number;
@@ -1256,6 +1269,7 @@ declare namespace Api {
     restartToken?: string;
     restarts?: number;
     retryAt?: string | null;
+    role?: MemberRole | null;
     routePorts?: Record<string, number>;
     run?: RunStatus | null;
     serving?: Record<string, string>;
@@ -1290,6 +1304,7 @@ declare namespace Api {
   interface RevokeResponse {
     revoked: Array<CertificateInfo>;
   }
+  type RiskCause = "data" | "shared_data" | "undeclared_members" | "members_together" | "standby_missing" | "manual_failover" | "no_quorum" | "no_other_node" | "replicas_together" | "one_replica" | "unknown";
   interface RollbackRequest {
     dryRun?: boolean;
     objects?: Array<ObjectKey>;
@@ -1311,6 +1326,7 @@ declare namespace Api {
   interface Rollout {
     changed?: Record<string, string>;
     failed?: Array<number>;
+    forced?: boolean;
     from: number;
     message?: string;
     promoted?: boolean;
@@ -1487,6 +1503,17 @@ declare namespace Api {
     silent?: Array<string>;
   }
   type StreamItem = { event: Event } | { watch: WatchEvent } | { progress: number } | { error: ApiError };
+  interface SurvivalList {
+    items: Array<ProjectSurvival>;
+    revision: number;
+    stale?: boolean;
+  }
+  interface SurvivalRisk {
+    cause: RiskCause;
+    node: string;
+    replicas: number;
+    service: string;
+  }
   interface SwarmServices {
     jobs?: Array<string>;
     manager?: number;
