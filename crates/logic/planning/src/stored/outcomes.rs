@@ -52,7 +52,7 @@ impl DecryptedObject {
 
 fn endpoint(object: &DecryptedObject) -> Option<EndpointMode> {
     let Spec::Containers(spec, _) = &object.definition.spec else { return None };
-    spec.endpoint
+    spec.endpoint.or(spec.members_endpoint())
 }
 
 impl Planner<'_> {
