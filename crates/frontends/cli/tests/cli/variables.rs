@@ -52,7 +52,11 @@ fn two_clients_send_the_same_although_one_has_no_dotenv() {
     assert!(ran.stderr.contains("the stored variables override `PASSWORD`"), "{ran:?}");
     assert!(from_laptop.contains("PASSWORD=live-password"), "{from_laptop}");
     assert!(from_laptop.contains(r#""version":7"#), "{from_laptop}");
-    assert_eq!(run(&pipeline, &["smrctl", "apply", "."], "").1, from_laptop);
+
+    // The request also says which directory the files come from.
+    let from_pipeline = run(&pipeline, &["smrctl", "apply", "."], "").1;
+    let without_place = |sent: &str, it: &Sandbox| sent.replace(it.work().to_str().unwrap(), "");
+    assert_eq!(without_place(&from_pipeline, &pipeline), without_place(&from_laptop, &laptop));
 }
 
 #[test]

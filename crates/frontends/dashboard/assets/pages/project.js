@@ -54,7 +54,8 @@ export function project({ name = "", query }, known) {
 }
 
 /**
- * Says what the loss of a node would interrupt. It is only a note, so a failed request shows nothing.
+ * Says what the loss of a node would interrupt. It is only a note, so a failed request shows
+ * nothing.
  * @param {Workload[]} works
  */
 function survival(works) {
@@ -62,11 +63,13 @@ function survival(works) {
   /** @type {Api.SurvivalList | undefined} */
   const list = ask("survival", `${places} ${every(30)}`).data;
   const found = list?.items.find((it) => isAbout(it, works));
-  return found && h("p", { key: "survival", class: "dim" }, "If a node fails: ", prose(found.summary), ".");
+  const attributes = { key: "survival", class: "dim" };
+  return found && h("p", attributes, "If a node fails: ", prose(found.summary), ".");
 }
 
-/** @param {Api.ProjectSurvival} project @param {Workload[]} works */
-const isAbout = (project, works) => project.risks.some((risk) => works.some(({ key }) => key === risk.service));
+/** @param {Api.ProjectSurvival} report @param {Workload[]} works */
+const isAbout = (report, works) =>
+  report.risks.some((risk) => works.some(({ key }) => key === risk.service));
 
 /**
  * @param {import("../model.js").Need} need
