@@ -48,6 +48,11 @@ fn six_without(host: u32) -> impl Fn(&[(String, u32)]) -> bool {
     move |found| found.len() == 6 && found.iter().all(|(_, at)| *at != host)
 }
 
+/// Returns a check for six replicas, of which `host` has its third.
+fn six_with(host: u32) -> impl Fn(&[(String, u32)]) -> bool {
+    move |found| found.len() == 6 && found.iter().filter(|(_, at)| *at == host).count() == 2
+}
+
 fn others(host: u32) -> [u32; 2] {
     match host {
         1 => [2, 3],
@@ -60,7 +65,7 @@ mod main_flow {
     use super::*;
 
     #[test]
-    fn a_node_without_power_is_replaced_and_drops_its_copies_when_it_returns() {
+    fn a_node_without_power_is_replaced_and_gets_its_share_when_it_returns() {
         let Some(rig) = Rig::require(3) else { return };
         let mut cluster = with_six(&rig);
         let victim = others(cluster.leader(1).unwrap())[1];
@@ -73,12 +78,8 @@ mod main_flow {
         rig[victim].start_dockerd().unwrap();
         cluster.node(victim).restart().unwrap();
         cluster.wait_ready().unwrap();
-        wait("the old copies to go", LIMIT, || {
-            let left = rig[victim].docker().containers(&serde_json::json!({})).unwrap();
-            if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
-        })
-        .unwrap();
-        cluster.wait_running("six, each once", "six-", LIMIT, six_without(victim)).unwrap();
+        cluster.wait_running("six, each once", "six-", LIMIT, six_with(victim)).unwrap();
+        cluster[victim].wait_running("six-", 2, LIMIT).unwrap();
     }
 }
 
@@ -161,7 +162,7 @@ fn a_minority_keeps_its_containers_and_refuses_writes() {
 
     rig.join(victim).unwrap();
     cluster.wait_ready().unwrap();
-    cluster.wait_running("six, each once", "six-", LIMIT, six_without(victim)).unwrap();
+    cluster.wait_running("six, each once", "six-", LIMIT, six_with(victim)).unwrap();
 }
 
 #[test]

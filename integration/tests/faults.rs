@@ -297,7 +297,8 @@ fn a_leader_with_a_stalled_disk_is_replaced_and_its_replicas_run_elsewhere() {
     cluster[3].apply(&large("after", 10)).unwrap();
     let stored = cluster[3].ok(&["list", "configuration", "--output", "name"]).unwrap();
     assert_eq!(stored.lines().count(), 2, "{stored}");
-    let once = |found: &[(String, u32)]| found.len() == 6 && elsewhere(found);
+    let on_third = |found: &[(String, u32)]| found.iter().filter(|(_, at)| *at == 3).count();
+    let once = |found: &[(String, u32)]| found.len() == 6 && on_third(found) == 2;
     cluster.wait_running("six, each once", "six-", LIMIT, once).unwrap();
 }
 
