@@ -85,10 +85,11 @@ fn clients_follow_the_primary_and_members_stop_in_turn() -> Result<()> {
     assert_eq!(order, [1, 3, 2].map(Some), "the primary is last");
 
     // While the first member is away, nothing takes the second without `--force`.
-    let address = sh(node, "shop/shop-db-3", "nslookup -type=a shop-db-1 | grep -A1 Name")?;
+    let resolve = || sh(node, "shop/shop-db-3", "ping -c1 -W1 shop-db-1 | grep ^PING");
+    let address = resolve()?;
     node.ok(&["node", "drain", &format!("n{first}"), "--stop", "--wait"])?;
     cluster.wait_running("the first member to stop", "shop-db-", LIMIT, |it| it.len() == 2)?;
-    assert_eq!(sh(node, "shop/shop-db-3", "nslookup -type=a shop-db-1 | grep -A1 Name")?, address);
+    assert_eq!(resolve()?, address);
 
     let drain = format!("smrctl node drain n{second} --stop --wait");
     for command in [&format!("{drain} --timeout 10s"), "smrctl restart shop/shop-db-2"] {
@@ -119,9 +120,12 @@ fn members_share_a_single_node_with_a_volume_each() -> Result<()> {
     sh(node, "shop/shop-db-1", "touch /data/own")?;
     assert!(sh(node, "shop/shop-db-2", "ls /data/own").is_err());
 
-    // The volumes keep their names without the field, and go with the project.
-    laptop.ok(&format!("sed -i /x-members/d compose.yaml; {APPLY}"))?;
+    // Without the field, the file would describe three servers on one volume.
+    let refused = laptop.run(&format!("sed -i /x-members/d compose.yaml; {APPLY}"))?;
+    assert!(refused.stderr.contains("overwrite each other's data"), "{refused:?}");
     sh(node, "shop/shop-db-1", "ls /data/own")?;
+
+    laptop.write("compose.yaml", &project(1))?;
     laptop.ok("smrctl remove . --volumes --wait")?;
     let volumes = rig[1].docker_cli().args(["volume", "ls", "-q"]).output()?;
     assert_eq!(String::from_utf8_lossy(&volumes.stdout).trim(), "");

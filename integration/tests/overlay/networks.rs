@@ -303,10 +303,15 @@ fn user_defined_networks_span_hosts_and_are_isolated() {
     // A restarted node keeps its networks.
     let id = |host: u32, name: &str| engine_network(&rig, host, name).unwrap()["Id"].clone();
     let before = [id(2, "back"), id(2, "front")];
+    let placed = cluster.running("shop-").unwrap();
     cluster.node(2).kill().unwrap();
     cluster.wait_ready_of(&[1, 3], &[1, 3]).unwrap();
+    cluster
+        .wait_running("the failover", "shop-", LIMIT, |it| it.len() == placed.len() + 3)
+        .unwrap();
     cluster.node(2).restart().unwrap();
     cluster.wait_ready().unwrap();
+    cluster.wait_running("the replicas to return", "shop-", LIMIT, |it| it == placed).unwrap();
     let all = inhabitants(&rig, &cluster, &objects);
     check_names(&rig, &all);
     check_reach(&rig, &all);
