@@ -122,7 +122,7 @@ impl AddressHook {
         addresses
     }
 
-    /// A node counts from before the first call that names it, so that no drain can slip between.
+    /// Records a node before the hook is called with it, so that a drain during that call waits too.
     fn update_visited(&mut self, is_announced: bool, now: Duration) {
         let AddressHookState { listed, visited, .. } = &mut self.state;
         let left = visited.iter().filter(|node| !is_announced && !listed.contains(node));

@@ -51,8 +51,8 @@ impl EntranceRecords {
         parse_public_addresses(self.settings.get(&node)?.labels.get(PUBLIC_ADDRESS_LABEL)?)
     }
 
-    /// Whoever gets a site's visitors can get its certificates, and a worker chooses its own address.
-    /// So that counts only for an edge worker, which has the keys of the routes anyway.
+    /// A worker reports its own address, and a host in a site's DNS records can obtain its certificates.
+    /// Of all workers, only an edge worker's address is therefore used: it has the routes' keys anyway.
     fn own_address(&self, member: &Member) -> Option<IpAddr> {
         let is_edge = self.settings.get(&member.id).is_some_and(NodeSettings::is_edge);
         let address = self.addresses.get(&member.id).filter(|_| !member.restricted || is_edge)?;

@@ -33,7 +33,10 @@ impl Controller {
                 .filter_map(|(index, (it, _))| Some((*index, it.displaced_from?)))
                 .peekable();
             // The assignments that this batch writes are not in the cache yet.
-            if displaced.peek().is_none() || batch.has_writes_for(name) || !is_at_ease(object) {
+            if displaced.peek().is_none()
+                || batch.has_writes_for(name)
+                || !can_move_without_downtime(object)
+            {
                 continue;
             }
             if displaced.any(|(index, node)| {
@@ -65,8 +68,8 @@ pub(crate) fn displaced_from(
     }
 }
 
-/// Returns whether a replica of a service can start before its predecessor stops, and none is on its way.
-fn is_at_ease(object: &Object) -> bool {
+/// Returns whether a service updates start-first, and all of its assigned replicas are ready.
+fn can_move_without_downtime(object: &Object) -> bool {
     let Some(Spec::Containers(spec, _)) = object.current().map(|it| &it.definition.spec) else {
         return false;
     };

@@ -11,8 +11,8 @@ use crate::{
     jobs::{Jobs, back_off},
 };
 
-/// This volume exists from before the first file is copied until the copy is recorded as complete. Without
-/// it, no files are deleted unasked, whatever a restored keyspace says.
+/// Returns the name of the volume that marks a copy as incomplete. A restored keyspace may be outdated, so
+/// files are deleted automatically only while this marker exists.
 fn state_volume(stored: &StoredAside) -> String {
     format!("{}.smr.copier", stored.name)
 }

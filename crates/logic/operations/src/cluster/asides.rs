@@ -95,7 +95,7 @@ impl Plan<'_> {
         Ok(())
     }
 
-    /// Returns the diverged copies that the data of a set has left behind on its way.
+    /// Returns the diverged copies that remain on the former nodes of a set's data.
     ///
     /// Others stay where they are. `volume place` may be about to prefer them to the present data, as
     /// after a restore or in a dispute, or their disk was missing, and may return.

@@ -41,7 +41,7 @@ fn parse_as_written(expression: &str) -> Result<Cron, CronError> {
     parser.sloppy_ranges(true).build().parse(&fields.join(" "))
 }
 
-/// The library ends `1/2` on Saturday. Here it goes on to 7, which is Sunday.
+/// Extends a weekday step such as `1/2` to day 7, Sunday. The cron library would stop at Saturday.
 fn step_to_sunday(entry: &str) -> String {
     let is_day = |start: &str| start.ends_with(char::is_alphanumeric) && !start.contains('-');
     match entry.split_once('/') {
