@@ -126,10 +126,8 @@ fn members_share_a_single_node_with_a_volume_each() -> Result<()> {
     sh(node, "shop/shop-db-1", "ls /data/own")?;
 
     laptop.write("compose.yaml", &project(1))?;
-    let removed = laptop.ok("smrctl remove . --volumes --wait")?;
+    laptop.ok("smrctl remove . --volumes --wait")?;
     let volumes = rig[1].docker_cli().args(["volume", "ls", "-q"]).output()?;
-    for left in String::from_utf8_lossy(&volumes.stdout).lines() {
-        assert!(removed.stderr.contains(&format!("`{left}` stays on n1")), "{removed:?}");
-    }
+    assert_eq!(String::from_utf8_lossy(&volumes.stdout).trim(), "");
     Ok(())
 }

@@ -118,7 +118,8 @@ pub use mobility::{
 pub use natural::natural_cmp;
 pub use neighbour::{Creator, Neighbour, NeighbourMount, is_anonymous_volume};
 pub use node_volumes::{
-    ListedVolume, NodeVolumes, VolumeRemoval, VolumeSearch, is_directory, is_on_one_node,
+    ListedVolume, MEMBER_VOLUME_SUFFIX, NodeVolumes, VolumeRemoval, VolumeSearch, is_directory,
+    is_on_one_node,
 };
 pub use own_names::{NamePlace, is_own_extension, unread_extension, unread_label};
 pub use parser::{

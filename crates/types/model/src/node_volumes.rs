@@ -39,6 +39,9 @@ pub struct ListedVolume {
     pub is_forgotten: bool,
 }
 
+/// Ends the name of a volume of which each member of a service has its own.
+pub const MEMBER_VOLUME_SUFFIX: &str = "-(( .index ))";
+
 /// A user's decision to delete a volume, which its node has yet to carry out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -51,6 +54,9 @@ pub struct VolumeRemoval {
     /// Whether the volume was a copy, or forgotten. If smr may not delete it, it is still nobody's data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,
+    /// Whether it has the data of one member. The engine creates those, so they lack smr's labels.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_member: bool,
     /// The record of the copy that the volume was a part of, with its first replica.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<(ReplicaKey, VolumeCopy)>,

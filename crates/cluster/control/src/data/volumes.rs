@@ -155,19 +155,6 @@ impl DataHandle<'_> {
                     .await?;
             }
 
-            // The engine creates the numbered volumes of replicas, so they do not count as smr's own.
-            let is_numbered = |it: &&LocatedVolume| {
-                discards && it.kind == VolumeOrigin::Volume && it.name.ends_with("-(( .index ))")
-            };
-            for it in known.volumes.iter().filter(is_numbered) {
-                let node = names.get(&it.node).map_or("its node", String::as_str);
-                let message = format!(
-                    "volume `{0}` stays on {node}, and a new deploy gets its data; `docker volume rm {0}` there deletes it",
-                    it.source
-                );
-                done.warnings.push(Warning { message });
-            }
-
             // Those of a Swarm service are recorded as ordinary volumes once it is gone.
             let is_own = |it: &LocatedVolume| {
                 let service = smr_reconcile::service_of(&it.source);

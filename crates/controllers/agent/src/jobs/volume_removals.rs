@@ -39,9 +39,7 @@ impl Jobs {
         self.control.strict_barrier().await?;
         let row = VOLUME_REMOVALS.key((self.control.node_id(), name));
         let seen = self.control.revision_of(&row)?;
-        if seen == 0 {
-            return Ok(());
-        }
+        let Some(removal) = self.control.row(&row)?.filter(|_| seen != 0) else { return Ok(()) };
 
         let volume = self.engine.volume(name).await.map_err(engine_failed)?;
         // Other nodes may have written to a plugin's volume since. It goes only while no object names it.
@@ -50,6 +48,9 @@ impl Jobs {
 
         let remove = async {
             match self.engine.remove_volume(name).await {
+                Err(error) if error.class() == ErrorClass::NotOurs && removal.is_of_member => {
+                    self.engine.remove_any_volume(name).await
+                }
                 Err(error) if error.class() == ErrorClass::NotOurs => {
                     self.engine.remove_image_volume(name).await
                 }

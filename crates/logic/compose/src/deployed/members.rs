@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use smr_model::{
-    Definition, Spec,
+    Definition, MEMBER_VOLUME_SUFFIX, Spec,
     spec::{ContainersSpec, Volume, VolumeSpec, VolumeType},
 };
 
@@ -43,11 +43,17 @@ impl DeployedProject<'_> {
             {
                 let mount = &spec.volumes[index];
                 let Some(source) = plain.get(&mount.name) else { continue };
-                let separate = format!("{source}-(( .index ))");
+                let separate = format!("{source}{MEMBER_VOLUME_SUFFIX}");
                 let other_user = users[&mount.name].iter().find(|it| *it != service);
 
                 if !self.has_volume_named(service, &separate) {
+                    // The volume `db-1` would also be that of the first member with `db`.
+                    let is_numbered = |name: &String| {
+                        let number = name.strip_prefix(source).and_then(|it| it.strip_prefix('-'));
+                        number.is_some_and(|it| it.parse::<u32>().is_ok())
+                    };
                     if other_user.is_some()
+                        || plain.values().any(is_numbered)
                         || !self.is_new_member_volume(service, spec, mount, source)
                     {
                         continue;

@@ -10,8 +10,8 @@ use smr_keyspace::{
     CLUSTER_RECOVERED, COPIES, LOCATIONS, MEMBERS, OBJECTS, VOLUME_DATA, VOLUME_REMOVALS, VOLUMES,
 };
 use smr_model::{
-    CopyState, Feature, Kind, ListedVolume, ObjectKey, ReplicaKey, Spec, VolumeCopy, VolumeOrigin,
-    VolumeRemoval,
+    CopyState, Feature, Kind, ListedVolume, MEMBER_VOLUME_SUFFIX, ObjectKey, ReplicaKey, Spec,
+    VolumeCopy, VolumeOrigin, VolumeRemoval,
 };
 use smr_reconcile::is_mounted_by;
 
@@ -38,13 +38,15 @@ impl Planner<'_> {
         {
             return Ok(());
         }
-        let objects = self.volumes_losing_their_object(deleting)?;
+        let mut objects = self.volumes_losing_their_object(deleting)?;
+        let of_members = self.member_volumes(&objects)?;
+        objects.extend(of_members.clone());
         let names = self.without_mounted(objects.keys().cloned().collect(), deleting)?;
         if names.is_empty() {
             return Ok(());
         }
 
-        let part = self.plan_removal_rows(&names, &objects)?;
+        let part = self.plan_removal_rows(&names, &objects, &of_members)?;
         let mut whole = TxnPart { compares: part.compares, ..TxnPart::default() };
         whole.compares.extend(last.compares.iter().cloned());
         whole.add(last.ops.iter().cloned().chain(part.ops));
@@ -67,7 +69,7 @@ impl Planner<'_> {
         }
 
         let objects = names.iter().map(|name| (name.clone(), service.clone())).collect();
-        let mut part = self.plan_removal_rows(&names, &objects)?;
+        let mut part = self.plan_removal_rows(&names, &objects, &BTreeMap::new())?;
         part.compares.push(OBJECTS.key(service).absent());
         Ok(part.fits().then_some(part))
     }
@@ -77,10 +79,13 @@ impl Planner<'_> {
         &self,
         names: &BTreeSet<String>,
         objects: &BTreeMap<String, ObjectKey>,
+        of_members: &BTreeMap<String, ObjectKey>,
     ) -> Result<TxnPart, Error> {
         let (mut part, mut places) = (TxnPart::default(), Places::new());
         self.release_data(names, &mut places, &mut part)?;
         let mut copies = self.release_copies(names, &mut places, &mut part)?;
+        // Elsewhere, a volume of the same name may be anybody's.
+        let recorded: BTreeSet<_> = places.keys().cloned().collect();
         self.hide_from_searches(names, &mut places, &mut part)?;
 
         let recovery = self.raw_row(&CLUSTER_RECOVERED)?.map(|kv| kv.value).unwrap_or_default();
@@ -89,11 +94,18 @@ impl Planner<'_> {
             let row = VOLUME_REMOVALS.key((node, &name));
             // A node that has yet to carry out an earlier removal has had no new data since.
             let earlier = self.row(&row)?.filter(|it| it.recovery == recovery);
-            let now = (is_outdated, copies.remove(&(node, name.clone())));
-            let (is_outdated, copy) = earlier.map_or(now, |it| (it.is_outdated, it.copy));
-
+            let place = (node, name.clone());
             let object = objects[&name].clone();
-            let removal = VolumeRemoval { object, recovery: recovery.clone(), is_outdated, copy };
+            let removal = match earlier {
+                Some(earlier) => VolumeRemoval { object, ..earlier },
+                None => VolumeRemoval {
+                    object,
+                    recovery: recovery.clone(),
+                    is_outdated,
+                    is_of_member: of_members.contains_key(&name) && recorded.contains(&place),
+                    copy: copies.remove(&place),
+                },
+            };
             part.add([row.put(&removal)]);
         }
         Ok(part)
@@ -140,6 +152,24 @@ impl Planner<'_> {
         }
         losing.retain(|name, _| !kept.contains(name));
         Ok(losing)
+    }
+
+    /// Returns the volumes that the members of a service have in place of these, with their objects.
+    fn member_volumes(
+        &self,
+        objects: &BTreeMap<String, ObjectKey>,
+    ) -> Result<BTreeMap<String, ObjectKey>, Error> {
+        let mut found = BTreeMap::new();
+        for (replica, known) in self.replica_volumes()? {
+            for volume in known.volumes.iter().filter(|it| it.kind == VolumeOrigin::Volume) {
+                let shared_name = volume.name.strip_suffix(MEMBER_VOLUME_SUFFIX);
+                let object = shared_name.and_then(|name| objects.get(name));
+                if let Some(object) = object.filter(|it| it.group == replica.group) {
+                    found.insert(volume.source.clone(), object.clone());
+                }
+            }
+        }
+        Ok(found)
     }
 
     /// Leaves out the volumes with data of a service that remains and mounts them. Only its records tell
