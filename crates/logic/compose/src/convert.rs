@@ -8,6 +8,7 @@ mod directories;
 mod hooks;
 mod host_config;
 mod large_files;
+mod logins;
 mod members;
 mod mount_options;
 mod mounts;

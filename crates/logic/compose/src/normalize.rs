@@ -404,6 +404,8 @@ fn remove_unused(project: &mut Project) {
         };
         configs.extend(grants(&service.configs));
         secrets.extend(grants(&service.secrets));
+        let routes = service.x_routes.iter().flat_map(|it| &it.0);
+        secrets.extend(routes.filter_map(|route| route.password_secret()).map(str::to_owned));
         if let Some(build) = &service.build {
             secrets.extend(grants(&build.secrets));
         }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::Value;
-use smr_model::tree::Node;
+use smr_model::tree::{Content, Node};
 
 use crate::{
     collection::{Item, RawValue},
@@ -13,9 +13,32 @@ use crate::{
 #[derive(Clone, Serialize)]
 pub struct RouteEntry(pub Value);
 
+/// The field of `auth` that names a secret of the project.
+pub(crate) const PASSWORD_SECRET: &str = "passwordSecret";
+
+impl RouteEntry {
+    /// Returns the secret that has the password of the route.
+    pub(crate) fn password_secret(&self) -> Option<&str> {
+        self.0["auth"][PASSWORD_SECRET].as_str()
+    }
+}
+
 impl Item for RouteEntry {
     fn read_item(node: &Node, reader: &mut Reader<'_>) -> Vec<Self> {
-        RawValue::read(node, reader).map(|raw| Self(raw.0)).into_iter().collect()
+        let Some(RawValue(mut route)) = RawValue::read(node, reader) else { return Vec::new() };
+
+        // As a number, the password `0.10` would lose its last digit.
+        if let Content::Map(fields) = &node.content
+            && let Some(auth) = fields.iter().find(|it| it.key == "auth")
+            && let Content::Map(entries) = &auth.value.content
+        {
+            for entry in entries.iter().filter(|it| !it.value.is_null()) {
+                if let Content::Scalar { text, .. } = &entry.value.content {
+                    route["auth"][&entry.key] = text.as_str().into();
+                }
+            }
+        }
+        vec![Self(route)]
     }
 
     /// Returns host and path, so that an override file can change the options of a route.

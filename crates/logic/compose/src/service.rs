@@ -135,6 +135,7 @@ named_fields! {
         volumes_from: List<String>,
         working_dir: String,
         x_backup as "x-backup": RawValue,
+        x_canary as "x-canary": Count,
         x_jobs as "x-jobs": RawValue,
         x_ports as "x-ports": RawValue,
         x_pre_deploy as "x-pre_deploy": RawValue,

@@ -34,6 +34,7 @@ const LABEL: &str = "io.smr.";
 /// The names that users write. `x-ports` and `x-pre_deploy` are read too, but are those of uncloud.
 const OWN_NAMES: &[OwnName] = &[
     ("x-backup", &[Service, TopLevel]),
+    ("x-canary", &[Service]),
     ("x-jobs", &[Service]),
     ("x-members", &[Service]),
     ("x-routes", &[Service]),
@@ -174,6 +175,7 @@ mod tests {
             ("x-smr-routes", "x-routes"),
             ("x-backups", "x-backup"),
             ("x-bakcup", "x-backup"),
+            ("x-cannary", "x-canary"),
             ("x-stand-by", "x-standby"),
             ("x-job", "x-jobs"),
             ("x-shedule", "x-schedule"),

@@ -41,7 +41,7 @@ pub(super) struct Contents {
 
 impl Contents {
     /// Returns the object name for a source, and whether the object still has to be created.
-    fn name(&mut self, source: &str, preferred: &str) -> (String, bool) {
+    pub(super) fn name(&mut self, source: &str, preferred: &str) -> (String, bool) {
         if let Some(name) = self.names.get(source) {
             return (name.clone(), false);
         }
@@ -116,7 +116,13 @@ impl Contents {
         self.push("resource", name, location, spec);
     }
 
-    fn push(&mut self, kind: &'static str, name: &str, location: &SourceLocation, spec: Map) {
+    pub(super) fn push(
+        &mut self,
+        kind: &'static str,
+        name: &str,
+        location: &SourceLocation,
+        spec: Map,
+    ) {
         self.objects.push(Object { kind, name: name.to_owned(), location: location.clone(), spec });
     }
 }
@@ -349,7 +355,7 @@ impl Converter<'_> {
     }
 
     /// Returns the content of a config or secret.
-    fn value(&mut self, path: &str, object: &Located<FileObject>) -> Option<Vec<u8>> {
+    pub(super) fn value(&mut self, path: &str, object: &Located<FileObject>) -> Option<Vec<u8>> {
         if let Some(content) = &object.content {
             let is_made = self.report.charge(&content.location, 2 * content.len());
             return is_made.then(|| content.value.clone().into_bytes());

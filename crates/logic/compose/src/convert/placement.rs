@@ -252,20 +252,29 @@ impl Converter<'_> {
                 spec.put("rollback", map, &rollback.location);
             }
         }
-        let Some(update) = deploy.and_then(|it| it.update_config.as_ref()) else { return };
-        let mut map = pace(update);
-        for (field, text) in [("order", &update.order), ("onFailure", &update.failure_action)] {
-            if let Some(text) = text {
-                map.put(field, text.as_str(), &text.location);
-            }
-        }
-        if let Some(ratio) = &update.max_failure_ratio {
-            map.put("maxFailureRatio", Yaml::Literal(ratio.0.to_string()), &ratio.location);
+
+        let update = deploy.and_then(|it| it.update_config.as_ref());
+        let mut map = update.map(|it| update_rules(it)).unwrap_or_default();
+        if let Some(canary) = &service.x_canary {
+            map.put("canary", canary.0, &canary.location);
         }
         if !map.is_empty() {
-            spec.put("update", map, &update.location);
+            spec.put("update", map, update.map_or(&service.location, |it| &it.location));
         }
     }
+}
+
+fn update_rules(rules: &UpdateRules) -> Map {
+    let mut map = pace(rules);
+    for (field, text) in [("order", &rules.order), ("onFailure", &rules.failure_action)] {
+        if let Some(text) = text {
+            map.put(field, text.as_str(), &text.location);
+        }
+    }
+    if let Some(ratio) = &rules.max_failure_ratio {
+        map.put("maxFailureRatio", Yaml::Literal(ratio.0.to_string()), &ratio.location);
+    }
+    map
 }
 
 /// Converts the fields that updates and rollbacks have in common.

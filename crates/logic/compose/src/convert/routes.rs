@@ -92,7 +92,8 @@ impl Converter<'_> {
     ) {
         let item = |value: &Value, at: &SourceLocation| (yaml(value), Some(at.clone()));
         let written = service.x_routes.iter().flat_map(|it| &it.0);
-        let mut items: Vec<_> = written.map(|it| item(&it.0, &it.location)).collect();
+        let mut items: Vec<_> =
+            written.map(|it| item(&self.with_login_object(name, it), &it.location)).collect();
         items.extend(more.iter().map(|it| item(&shortest_form(it), &it.location)));
         let labelled = self.routes_of_label(name, service);
         items.extend(labelled.iter().map(|it| item(&shortest_form(it), &it.location)));

@@ -189,6 +189,7 @@ fn job(project: &Project, name: &str, service: &Service, step: &Located<Step>) -
         pre_stop: None,
         scale: None,
         x_backup: None,
+        x_canary: None,
         x_jobs: None,
         x_ports: None,
         x_routes: None,

@@ -6,6 +6,7 @@ mod builds;
 mod deployed;
 mod fields;
 mod limits;
+mod logins;
 mod mistakes;
 mod projects;
 mod routes;

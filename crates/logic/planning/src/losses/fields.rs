@@ -115,6 +115,7 @@ impl Comparison<'_> {
             backup,
             standby,
             members,
+            update,
             // Compared by its effect, because it has a default.
             replicas: _,
             // No loss: these say how the service runs, not what it offers or keeps.
@@ -143,7 +144,6 @@ impl Comparison<'_> {
             placement: _,
             reschedule: _,
             reschedule_grace: _,
-            update: _,
             rollback: _,
             nodes: _,
             dns: _,
@@ -209,6 +209,10 @@ impl Comparison<'_> {
             }
         }
 
+        let has_canary = new.update.as_ref().is_some_and(|it| it.canary.is_some());
+        if update.as_ref().is_some_and(|it| it.canary.is_some()) && !has_canary {
+            self.add(ChangeSubject::Setting, "update", "its canary");
+        }
         if members.is_some() && new.members.is_none() {
             self.add(ChangeSubject::Setting, "members", "the rule that its members stop in turn");
         }
