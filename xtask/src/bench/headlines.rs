@@ -60,7 +60,8 @@ pub(super) fn write(results: &str) -> Result<()> {
 
 fn render(results: &str) -> Result<String> {
     let mut table =
-        "| Ratio of smr | Median and range | Better is |\n| --- | --- | --- |\n".to_owned();
+        "| Benchmark | smr ÷ baseline: median and range | Better is |\n| --- | --- | --- |\n"
+            .to_owned();
     for Headline { label, section, cells: (starts, columns), is_rate } in HEADLINES {
         let rows = page::rows(results, section)?;
         let rows = rows.iter().filter(|row| starts.iter().any(|it| row[0].starts_with(it)));
