@@ -77,6 +77,7 @@ mod swarm;
 mod upgrade;
 mod upgrade_released;
 mod usage;
+mod users;
 mod virtual_addresses;
 mod volume_places;
 mod workers;

@@ -53,6 +53,7 @@ const CI_AREAS: &[&str] = &[
     "shop",
     "upgrade_released",
     "usage",
+    "users",
 ];
 
 /// Returns the tests of `cargo xtask test`.

@@ -15,7 +15,7 @@ use smr_client::{Client, Error as ClientError, LeaderAddress, Options};
 use smr_config::Config;
 use smr_model::NodeRole;
 use smr_pki::{
-    Context, ContextStore, DataKey, JoinToken, NodeKey, PkiError, Role, Subject,
+    Context, ContextStore, DataKey, JoinToken, JoinTokenError, NodeKey, PkiError, Role, Subject,
     ensure_private_dir, read_private,
 };
 use smr_wire::{Code, JoinRequest, JoinRequirements, JoinResponse, WorkerTrust};
@@ -144,6 +144,37 @@ fn join_endpoints(config: &Config) -> anyhow::Result<Vec<Context>> {
     })?;
     let endpoint = |api: &String| context.clone().with_api(api);
     Ok(cluster.join.iter().map(endpoint).collect::<Result<_, _>>()?)
+}
+
+/// Describes the token in the file `path`, if it is for another cluster than the one with these CAs and
+/// control APIs. A node joins only at its first start, and a package starts it when it is installed.
+pub(crate) fn foreign_token(
+    path: &Path,
+    record: &NodeRecord,
+    (authorities, apis): (&[String], &[String]),
+    now: Timestamp,
+) -> Option<String> {
+    let bytes = Zeroizing::new(std::fs::read(path).ok()?);
+    let text = smr_model::decode_text(&bytes).ok()?;
+    let token = match JoinToken::parse(&text, now) {
+        // On a node that has joined, an old token is a leftover.
+        Err(JoinTokenError::Expired { not_after }) if !record.joined => {
+            JoinToken::parse(&text, not_after - jiff::SignedDuration::from_secs(1))
+        }
+        parsed => parsed,
+    };
+    let token = token.ok()?;
+
+    // The CA may have been replaced since the token was issued.
+    let is_own = authorities.iter().any(|hash| hash == token.ca_hash())
+        || token.apis().iter().any(|api| apis.contains(api));
+    (!is_own).then(|| {
+        format!(
+            "`{}` has a join token of the cluster at {}, but the node had already started in this one",
+            path.display(),
+            token.apis().first().map_or("", String::as_str)
+        )
+    })
 }
 
 /// Reads a token file. On a read-only mount, as `/etc` often is, permissive file modes are
@@ -315,6 +346,33 @@ mod tests {
             drop_token(path, &data);
         }
         assert!(!ours.exists() && theirs.exists());
+    }
+
+    #[test]
+    fn only_the_token_of_another_cluster_is_reported() {
+        use smr_pki::ExposeSecret as _;
+
+        let (now, hour) = (Timestamp::now(), Duration::from_hours(1));
+        let authority = smr_pki::Authority::create(hour * 100, now).unwrap();
+        let apis = ["https://192.0.2.1:1443".to_owned()];
+        let token = JoinToken::issue(&authority, &apis, hour, now).unwrap();
+
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("token");
+        std::fs::write(&path, token.encode().expose_secret()).unwrap();
+        let host = smr_config::Host { hostname: "n".to_owned(), home: "/root".into() };
+        let founder = crate::identity::founder_record(&Config::defaults(&host), 1);
+        let joined = NodeRecord { joined: true, ..founder.clone() };
+
+        let is_foreign = |record: &NodeRecord, authorities: &[String], apis: &[String], time| {
+            foreign_token(&path, record, (authorities, apis), time).is_some()
+        };
+        assert!(is_foreign(&founder, &[], &[], now) && is_foreign(&joined, &[], &[], now));
+        assert!(!is_foreign(&founder, &[authority.hash()], &[], now));
+        assert!(!is_foreign(&joined, &[], &apis, now), "the CA was replaced");
+
+        let later = now + hour * 2;
+        assert!(is_foreign(&founder, &[], &[], later) && !is_foreign(&joined, &[], &[], later));
     }
 
     #[test]

@@ -458,7 +458,7 @@ async fn serve(
         smr_runtime::OtherNodes::new(control.clone(), peer_network.peers.clone(), move || {
             own.credentials()
         });
-    spawn(troubles::report(&control, &peer_network.peers, others, &workloads));
+    spawn(troubles::report((config, &identity), &control, &peer_network.peers, others, &workloads));
     spawn(Box::pin(take_overs.clone().watch_leases()));
 
     let (own, peers) = (Arc::clone(&identity), peer_network.peers.clone());

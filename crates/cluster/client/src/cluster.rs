@@ -140,6 +140,20 @@ impl Client {
         self.call(&endpoints::CREATE_USER, [], &(), request).await
     }
 
+    /// Creates a new key and certificate for the calling user.
+    pub async fn renew_user(&self) -> Result<UserCreated, Error> {
+        self.call(&endpoints::RENEW_USER, [], &(), ()).await
+    }
+
+    /// Revokes all certificates of a user, except the caller's.
+    pub async fn revoke_user(
+        &self,
+        name: &str,
+        request: &RevokeRequest,
+    ) -> Result<RevokeResponse, Error> {
+        self.call(&endpoints::REVOKE_USER, [name], &(), request).await
+    }
+
     /// Creates a link that signs a browser in to a node's dashboard.
     pub async fn create_dashboard_link(
         &self,

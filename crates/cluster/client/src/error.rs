@@ -141,8 +141,8 @@ impl Error {
                     .to_owned(),
             ),
             Self::Tls { .. } => Some(
-                "the context's certificate may be expired or from another cluster; import it again with `smrctl \
-                 context import`"
+                "the context's certificate may be expired, revoked or from another cluster; get a new one from `smrctl \
+                 user create`, or from `smr user create` on a manager, and pass it to `smrctl context import`"
                     .to_owned(),
             ),
             Self::Lost { .. } | Self::Timeout { .. } => {

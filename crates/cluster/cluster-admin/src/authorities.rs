@@ -9,7 +9,7 @@ use smr_control::{Actor, ClusterError, Error, Transaction};
 use smr_keyspace::{DASHBOARD_LINKS, RowKey, Table};
 use smr_model::Health;
 use smr_pki::{
-    Authority, AuthoritySet, Role, RotationError, RotationPhase, SealedAuthorities, TrustBundle,
+    Authority, AuthoritySet, RotationError, RotationPhase, SealedAuthorities, TrustBundle,
 };
 use smr_state::{Revision, Txn};
 use smr_wire::{
@@ -175,8 +175,7 @@ impl ClusterAdmin<'_> {
         });
         let revoked = self.revoked_serials()?;
         let is_old_user = |record: &&CertificateRecord| {
-            matches!(record.role, Role::Admin | Role::Operator | Role::Viewer)
-                && record.local.is_none()
+            record.is_users()
                 && record.authority != signing
                 && record.not_after >= now
                 && !revoked.contains(&record.serial)

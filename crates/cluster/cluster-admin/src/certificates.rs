@@ -1,4 +1,4 @@
-//! Issuing, recording and revoking certificates.
+//! Issuing and recording certificates.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -12,8 +12,8 @@ use smr_pki::{
 };
 use smr_state::{Op, Txn};
 use smr_wire::{
-    CertificateAnswer, CertificateInfo, CertificateList, CertificateRequest, JoinRequest,
-    RevokeRequest, RevokeResponse, Secret, UserCreate, UserCreated,
+    CertificateAnswer, CertificateInfo, CertificateList, CertificateRequest, JoinRequest, Secret,
+    UserCreate, UserCreated,
 };
 
 use crate::{ClusterAdmin, addresses::subject};
@@ -33,6 +33,9 @@ pub(crate) struct CertificateRecord {
     /// For a local admin certificate: the node that issued it and renews it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) local: Option<u64>,
+    /// For a certificate that a user has renewed: the serial number of the one that an administrator issued.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) original: Option<String>,
     /// Hex SHA-256 of the issuing CA's certificate.
     #[serde(default)]
     pub(crate) authority: String,
@@ -73,10 +76,21 @@ impl CertificateRecord {
             role: identity.role,
             node: identity.node_id,
             local: None,
+            original: None,
             authority,
             issued: now,
             not_after: identity.not_after,
         }
+    }
+
+    /// Returns whether it is that of a person or a program, and not of a node, a token or a machine's administrator.
+    pub(crate) fn is_users(&self) -> bool {
+        matches!(self.role, Role::Admin | Role::Operator | Role::Viewer) && self.local.is_none()
+    }
+
+    /// Returns the serial number that a certificate shares with its renewals.
+    pub(crate) fn original_serial(&self) -> &str {
+        self.original.as_deref().unwrap_or(&self.serial)
     }
 
     pub(crate) fn put(&self) -> Op {
@@ -231,9 +245,7 @@ impl ClusterAdmin<'_> {
         let lifetime = request.ttl_seconds.map_or(lifetime, Duration::from_secs);
         let role = request.role.parse().map_err(smr_pki::PkiError::from)?;
         let credentials = self.issue_user(&request.name, role, lifetime, actor, now).await?;
-        let record = CertificateRecord::from_identity(credentials.identity(), String::new(), now);
-        let bundle = Secret::new(credentials.bundle().expose_secret());
-        Ok(UserCreated { certificate: record.info(None, now), bundle })
+        Ok(user_created(&credentials, now))
     }
 
     /// Renews a member's certificate for the same key. `caller` may present an expired certificate,
@@ -327,82 +339,6 @@ impl ClusterAdmin<'_> {
         Ok(CertificateList { items })
     }
 
-    /// Revokes a certificate by serial number, or all unexpired certificates of a node or user by
-    /// name. Unrecorded serial numbers can be revoked too.
-    ///
-    /// # Errors
-    /// [`ClusterError::NoCertificate`] if the argument is neither a serial number nor a known name.
-    pub async fn revoke(
-        self,
-        serial_or_name: &str,
-        request: &RevokeRequest,
-        actor: &Actor,
-        now: Timestamp,
-    ) -> Result<RevokeResponse, Error> {
-        self.control
-            .update("certificate list", async |tx| {
-                let records = self.records_to_revoke(serial_or_name, now)?;
-                tx.require(CERTIFICATES.unchanged_since(tx.start_revision()));
-                let mut revoked = Vec::new();
-                for record in records {
-                    if self.control.has_row(&REVOKED.key(&record.serial))? {
-                        continue;
-                    }
-                    let revocation = record.revocation(&actor.name, &request.reason, now);
-                    tx.push(revocation.put(&record.serial));
-                    revoked.push(record.info(Some(revocation), now));
-                }
-
-                if tx.has_writes() {
-                    tx.event(self.control.cluster_event(
-                        "certificate_revoked",
-                        "certificate",
-                        serial_or_name,
-                        "revoked",
-                        actor,
-                    ));
-                }
-                Ok(RevokeResponse { revoked })
-            })
-            .await
-    }
-
-    fn records_to_revoke(
-        self,
-        serial_or_name: &str,
-        now: Timestamp,
-    ) -> Result<Vec<CertificateRecord>, Error> {
-        let mut records = self.certificate_records()?;
-        let wanted = serial_or_name.to_ascii_lowercase();
-        if records.iter().any(|record| record.serial == wanted) {
-            records.retain(|record| record.serial == wanted);
-        } else {
-            // Local admin certificates all share one name, so they can only be revoked by serial.
-            records.retain(|record| {
-                record.name == serial_or_name && record.not_after >= now && record.local.is_none()
-            });
-        }
-
-        if records.is_empty() {
-            if !is_serial(&wanted) {
-                let wanted = serial_or_name.to_owned();
-                return Err(ClusterError::NoCertificate { wanted }.into());
-            }
-            // The certificate predates recording, or its record was garbage collected.
-            records.push(CertificateRecord {
-                serial: wanted,
-                name: String::new(),
-                role: Role::Viewer,
-                node: None,
-                local: None,
-                authority: String::new(),
-                issued: now,
-                not_after: Timestamp::MAX,
-            });
-        }
-        Ok(records)
-    }
-
     /// Returns the revoked serial numbers from the local copy.
     pub fn revoked_serials(self) -> Result<BTreeSet<String>, Error> {
         Ok(self.control.keys(&REVOKED)?.into_iter().collect())
@@ -419,7 +355,9 @@ impl ClusterAdmin<'_> {
     }
 }
 
-/// Returns whether a lower-case string has the format of a serial number issued by our CAs.
-fn is_serial(text: &str) -> bool {
-    text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+/// Returns the response that hands new credentials to their user.
+pub(crate) fn user_created(credentials: &Credentials, now: Timestamp) -> UserCreated {
+    let record = CertificateRecord::from_identity(credentials.identity(), String::new(), now);
+    let bundle = Secret::new(credentials.bundle().expose_secret());
+    UserCreated { certificate: record.info(None, now), bundle }
 }

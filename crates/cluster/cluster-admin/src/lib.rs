@@ -24,10 +24,12 @@ mod join;
 mod machine_access;
 mod nodes;
 mod registration;
+mod revocation;
 mod settings;
 mod shutdown;
 mod swarm;
 mod tokens;
+mod user_renewal;
 mod workers;
 
 pub use admin::{ClusterAdmin, ControlExt};

@@ -17,6 +17,7 @@ mod repositories;
 mod routes;
 mod store;
 mod take_overs;
+mod users;
 mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -230,7 +231,7 @@ impl ClusterView {
     /// Evaluates all conditions. `active` holds the objects that have an alert.
     pub(crate) fn evaluate(&self, active: &BTreeSet<ProblemSubject>, now: Timestamp) -> Evaluation {
         let mut evaluation = Evaluation {
-            removed: self.removed(active),
+            removed: self.removed(active, now),
             resolved_at_once: active.iter().filter(|it| it.resolves_at_once()).cloned().collect(),
             ..Evaluation::default()
         };
@@ -249,6 +250,7 @@ impl ClusterView {
         self.evaluate_nodes(&mut evaluation, now);
         self.evaluate_links(&mut evaluation, now);
         self.evaluate_certificates(&mut evaluation, now);
+        self.evaluate_users(&mut evaluation, now);
         self.evaluate_take_overs(&mut evaluation);
         self.evaluate_repositories(&mut evaluation);
         self.evaluate_jobs(&mut evaluation, now);

@@ -50,6 +50,8 @@ impl Alerting {
         ];
         let mut changes = Reflector::new(self.control.store(), ranges);
         let mut receiver_changes = Reflector::new(self.control.store(), [RECEIVER_SPECS.range()]);
+        let certificates = [smr_keyspace::CERTIFICATES.range(), smr_keyspace::REVOKED.range()];
+        let mut certificate_changes = Reflector::new(self.control.store(), certificates);
         let mut tests = self.tests.subscribe();
 
         let mut driver = loop {
@@ -64,6 +66,10 @@ impl Alerting {
             tokio::select! {
                 () = changes.changed() => driver.schedule_evaluation(),
                 () = receiver_changes.changed() => driver.notifier.load_receivers(),
+                () = certificate_changes.changed() => {
+                    driver.next_cert_check = Timestamp::MIN;
+                    driver.schedule_evaluation();
+                }
                 Ok(test) = tests.recv() => driver.notifier.record_test(test),
                 () = driver.notifier.finish_send() => {}
                 () = sleep_until(wake) => {}

@@ -107,7 +107,7 @@ pub enum SmrctlCommand {
     Start(ReplicaStartArgs),
     /// Upgrade all nodes to a new binary, one at a time
     Upgrade(ClusterUpgradeArgs),
-    /// Issue certificates to colleagues and pipelines
+    /// Give colleagues and pipelines access, list them, and end it
     #[command(subcommand)]
     User(ClientUserCommand),
     /// Set up and manage the hosts of nodes, over SSH or as virtual machines

@@ -13,7 +13,7 @@ mod tables;
 pub use age::age;
 pub use cluster_tables::{
     certificate_table, copy_table, history_table, member_table, node_table, rollout_table,
-    token_table, volume_table,
+    token_table, user_table, volume_table,
 };
 pub use gitops_state::gitops_state;
 pub use gitops_tables::{definitions_table, gitops_table, repositories_table, syncs_table};

@@ -1,10 +1,10 @@
-//! `user`: issues certificates to users and programs.
+//! `user`: creates, lists and removes users, on a node.
 
 use std::net::SocketAddr;
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
-    args::{UserCommand, UserCreateArgs},
+    args::{UserCommand, UserCreateArgs, UserNodeArgs},
     error::Error,
     settings::Settings,
 };
@@ -21,11 +21,23 @@ const PKI_DIR: &str = "pki";
 pub(crate) fn run(settings: &Settings, command: UserCommand) -> Outcome {
     match command {
         UserCommand::Create(args) => create(settings, &args),
+        UserCommand::Ls(args) => {
+            let client = node::local_client(settings, &load(settings, &args.node)?)?;
+            block_on(user::list(settings, &client, args.output.output))
+        }
+        UserCommand::Rm(args) => {
+            let client = node::local_client(settings, &load(settings, &args.node)?)?;
+            block_on(user::remove(settings, &client, &args.user))
+        }
     }
 }
 
+fn load(settings: &Settings, args: &UserNodeArgs) -> Result<Config, Error> {
+    node::load_with_data(settings, &args.config, args.data_dir.as_deref())
+}
+
 fn create(settings: &Settings, args: &UserCreateArgs) -> Outcome {
-    let config = node::load_with_data(settings, &args.config, args.data_dir.as_deref())?;
+    let config = load(settings, &args.node)?;
     let args = &args.user;
     let subject = Subject::user(&args.name, args.role.into())?;
     user::check_name_is_free(settings, args)?;

@@ -8,12 +8,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use smr_cli_runtime::{
     args::{CertCommand, CertListArgs, CertRevokeArgs, Output},
+    error::exit,
     output::certificate_table,
     settings::Settings,
 };
-use smr_wire::{CertificateInfo, RevokeRequest};
+use smr_model::Feature;
+use smr_wire::{CertificateInfo, RevokeRequest, RevokeResponse};
 
-use super::{DONE, Outcome, routes, with_progress_note};
+use super::{DONE, Outcome, features::require_feature, routes, with_progress_note};
 
 /// Runs a `cert` subcommand.
 pub(crate) async fn run(settings: &Settings, command: CertCommand) -> Outcome {
@@ -55,18 +57,34 @@ fn is_expiring(certificate: &CertificateInfo, within: Duration, now: Timestamp) 
 
 async fn revoke(settings: &Settings, args: &CertRevokeArgs) -> Outcome {
     let client = settings.client()?;
+    // A node of the previous release would revoke the caller's certificate too.
+    if args.which == settings.context()?.credentials()?.identity().name {
+        require_feature(&client, Feature::SafeDefaults, "cert revoke OWN-NAME").await?;
+    }
+
     let request = RevokeRequest { reason: args.reason.clone() };
     let revoking = client.revoke(&args.which, &request);
-    let response = with_progress_note(settings, "revoking", revoking).await?;
+    print_revoked(settings, &with_progress_note(settings, "revoking", revoking).await?)
+}
+
+/// Prints the result of a revocation. It has failed if it concerned only the caller's own certificate.
+pub(crate) fn print_revoked(settings: &Settings, response: &RevokeResponse) -> Outcome {
     for certificate in &response.revoked {
         settings
             .printer
             .line(format_args!("revoked: {} of {}", certificate.serial, certificate.name))?;
     }
-    if response.revoked.is_empty() {
-        settings.printer.note("note: no valid certificates to revoke");
-    }
-    Ok(DONE)
+
+    let Some(CertificateInfo { name, serial, .. }) = &response.kept else {
+        if response.revoked.is_empty() {
+            settings.printer.note("note: no valid certificates to revoke");
+        }
+        return Ok(DONE);
+    };
+    settings.printer.note(format_args!(
+        "note: your own certificate of `{name}` stays valid; to lock yourself out, run `smrctl cert revoke {serial}`"
+    ));
+    Ok(if response.revoked.is_empty() { exit::REFUSED } else { DONE })
 }
 
 #[cfg(test)]

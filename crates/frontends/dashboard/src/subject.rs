@@ -47,12 +47,14 @@ pub(crate) fn describe(subject: &ProblemSubject) -> Value {
         ProblemSubject::Certificate(node) => named("nodes", node, "certificate"),
         ProblemSubject::Connection(node) => named("nodes", node, "connection"),
         ProblemSubject::Host(node) => named("nodes", node, "host"),
+        ProblemSubject::Join(node) => named("nodes", node, "join token"),
         ProblemSubject::Lag(node) => named("nodes", node, "lag"),
         ProblemSubject::Link(node) => named("nodes", node, "link"),
         ProblemSubject::Port(node) => named("nodes", node, "port"),
         ProblemSubject::Store(node) => named("nodes", node, "store"),
 
         ProblemSubject::Receiver(name) => named("alerts", name, "alert receiver"),
+        ProblemSubject::User(name) => named("alerts", name, "user certificate"),
         ProblemSubject::Authority => named("alerts", "Cluster CA", ""),
         ProblemSubject::Cluster
         | ProblemSubject::AddressHook

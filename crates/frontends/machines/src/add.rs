@@ -69,7 +69,7 @@ pub(crate) fn run(settings: &Settings, args: &MachineAddArgs) -> Outcome {
         if args.plan { settings.printer.lines(setup.describe()?) } else { setup.run().map(|_| ()) }
     };
     let mut rest = &requests[..];
-    let mut cluster = Cluster::current(settings)?;
+    let mut cluster = Cluster::current(settings).map_err(|err| explain_rejection(settings, err))?;
     if cluster.is_none() {
         // Stop if the first host fails. It may already have started the cluster, so continuing with
         // the next host could start a second one.
@@ -108,6 +108,26 @@ pub(crate) fn run(settings: &Settings, args: &MachineAddArgs) -> Outcome {
     ))
 }
 
+/// Adds the way back in to the error of a context that the cluster rejects. Nobody else may be able to issue
+/// another, but without a context, `machine add` gets one from a manager over SSH.
+fn explain_rejection(settings: &Settings, error: Error) -> Error {
+    let is_rejected = matches!(&error, Error::Client(cause)
+        if matches!(cause, smr_client::Error::Tls { .. } | smr_client::Error::Credentials(_))
+            || cause.code() == Some(smr_wire::Code::Unauthenticated));
+    let Some(context) = settings.context().ok().filter(|_| is_rejected) else { return error };
+
+    let name = context.name();
+    let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
+    Error::Machine {
+        message: format!("the cluster does not accept the context `{name}`"),
+        lines: causes.map(ToString::to_string).collect(),
+        hint: Some(format!(
+            "for a new one, run `smrctl context remove {name}`, and then `smrctl --context {name} machine add NAME \
+             --host USER@ADDRESS` for a machine that is a manager of that cluster already"
+        )),
+    }
+}
+
 /// Checks that a machine can be the first node of a new cluster.
 fn check_first(settings: &Settings, request: &Request) -> Result<(), Error> {
     let name = &request.machine.name;
@@ -123,7 +143,7 @@ fn check_first(settings: &Settings, request: &Request) -> Result<(), Error> {
         // The name is checked before a host is changed.
         smr_pki::Context::new(context, "localhost", "".into())?;
         settings.printer.note(format_args!(
-            "note: the context `{context}` is new, so `{name}` begins a separate cluster"
+            "note: the context `{context}` is new, so `{name}` begins a separate cluster, unless it has one"
         ));
     } else if settings.contexts.contains(name) {
         return Err(Error::machine(

@@ -87,6 +87,8 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::END_TRIAL, programs::end),
         bind(&endpoints::LIST_TOKENS, certificates::tokens),
         bind(&endpoints::CREATE_USER, certificates::create_user),
+        bind(&endpoints::RENEW_USER, certificates::renew_user),
+        bind(&endpoints::REVOKE_USER, certificates::revoke_user),
         bind(&endpoints::CREATE_TOKEN, certificates::create_token),
         bind(&endpoints::DELETE_TOKEN, certificates::delete_token),
         bind(&endpoints::CREATE_DASHBOARD_LINK, dashboard::create_link),

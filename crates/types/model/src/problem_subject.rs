@@ -46,6 +46,8 @@ pub enum ProblemSubject {
     Host(String),
     /// `job/GROUP/NAME[/JOB]`: a job, a backup or a copy.
     Job(JobKey),
+    /// `join/NODE`: a node that has the join token of another cluster.
+    Join(String),
     /// `lag/NODE`: a node's copy of the cluster's state.
     Lag(String),
     /// `link/NODE`: the overlay's paths to a node.
@@ -74,6 +76,8 @@ pub enum ProblemSubject {
     Trust(String),
     /// `unsafe/KIND/GROUP/NAME`: a stored object with a setting that is now refused.
     Unsafe(ObjectKey),
+    /// `user/NAME`: a user's certificate.
+    User(String),
     /// A kind of a newer version, which is passed on as it is.
     Other(String),
 }
@@ -108,7 +112,9 @@ impl ProblemSubject {
             Self::AddressHook
             | Self::Authority
             | Self::ExposedAuthority
+            | Self::Join(_)
             | Self::Receiver(_)
+            | Self::User(_)
             | Self::Other(_) => ProblemScope::Administration,
             Self::ControlPort(node)
             | Self::Certificate(node)
@@ -146,6 +152,8 @@ impl ProblemSubject {
             | Self::Release(_)
             | Self::ExposedAuthority
             | Self::Trust(_)
+            | Self::Join(_)
+            | Self::User(_)
             | Self::Unsafe(_) => true,
             Self::ControlPort(_)
             | Self::AddressHook
@@ -188,6 +196,7 @@ impl ProblemSubject {
             ["connection", node] => Self::Connection(node.into()),
             ["disk", node] => Self::Disk(node.into()),
             ["host", node] => Self::Host(node.into()),
+            ["join", node] => Self::Join(node.into()),
             ["lag", node] => Self::Lag(node.into()),
             ["link", node] => Self::Link(node.into()),
             ["node", node] => Self::Node(node.into()),
@@ -198,6 +207,7 @@ impl ProblemSubject {
             ["receiver", name] => Self::Receiver(name.into()),
             ["release", group] => Self::Release(group.into()),
             ["route", host] => Self::RouteCertificate(host.into()),
+            ["user", name] => Self::User(name.into()),
 
             ["containers", group, generated] => {
                 let own = generated.strip_prefix(group)?.strip_prefix('-')?;
@@ -246,6 +256,7 @@ impl fmt::Display for ProblemSubject {
             Self::OpenedPorts(service) => write!(f, "guard/{service}/take-over"),
             Self::Host(node) => write!(f, "host/{node}"),
             Self::Job(job) => write!(f, "job/{job}"),
+            Self::Join(node) => write!(f, "join/{node}"),
             Self::Lag(node) => write!(f, "lag/{node}"),
             Self::Link(node) => write!(f, "link/{node}"),
             Self::Node(node) => write!(f, "node/{node}"),
@@ -260,6 +271,7 @@ impl fmt::Display for ProblemSubject {
             Self::ExposedAuthority => f.write_str("trust/certificate/authority"),
             Self::Trust(node) => write!(f, "trust/{node}"),
             Self::Unsafe(key) => write!(f, "unsafe/{}", key.short()),
+            Self::User(name) => write!(f, "user/{name}"),
             Self::Other(text) => f.write_str(text),
         }
     }
@@ -295,7 +307,8 @@ mod tests {
         containers/shop/shop-web-1 data/shop/db/n1/srv/db data/shop/db/n1/ disk/n1 gitops/shop/apps \
         example.com/v2/kind/gitops/shop/apps guard/shop/web guard/shop/web/take-over host/n1 job/shop/db \
         job/shop/db/volume.backup lag/n1 link/n1 node/n1 port/n1 receiver/ops release/shop rollout/shop/web \
-        route/shop.test site/shop/web store/n1 trust/certificate/authority trust/n1 unsafe/containers/shop/web";
+        route/shop.test site/shop/web store/n1 trust/certificate/authority trust/n1 unsafe/containers/shop/web \
+        join/n1 user/kim";
 
     #[test]
     fn every_name_is_written_as_it_was_read() {

@@ -35,6 +35,8 @@ pub enum TroubleSubject {
     },
     /// The cluster has routes, and the node accepts no connection for them. The cause has its own trouble.
     NoVisitors,
+    /// The node's `cluster.token_file` is for another cluster, which it cannot join while it has this one's state.
+    JoinToken,
     /// The host has lost a setting that its containers or their clients need.
     Host {
         /// What it has lost, such as `forwarding`.
@@ -98,6 +100,7 @@ impl NodeTroubles {
         self.items.retain(|trouble| match trouble.subject {
             TroubleSubject::Port { .. }
             | TroubleSubject::NoVisitors
+            | TroubleSubject::JoinToken
             | TroubleSubject::Host { .. }
             | TroubleSubject::Route { .. }
             | TroubleSubject::SecondWriter { .. }

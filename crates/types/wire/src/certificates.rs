@@ -65,6 +65,10 @@ pub struct RevokeRequest {
 pub struct RevokeResponse {
     /// The newly revoked certificates; empty if all were revoked already.
     pub revoked: Vec<CertificateInfo>,
+    /// The certificate that the request came with, if it was left valid because the request did not
+    /// name its serial number.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<CertificateInfo>,
 }
 
 /// A node's request for a certificate for its key.

@@ -307,6 +307,16 @@ endpoints! {
         access: Admin, stale: false, timeout: true,
         query: (), body: Json<UserCreate>, response: Json<UserCreated>;
 
+    /// Issue a new key and certificate with the name and role of the calling user.
+    RENEW_USER: Post "/api/v1/users/renew",
+        access: Viewer, stale: false, timeout: true,
+        query: (), body: (), response: Json<UserCreated>;
+
+    /// Revoke all certificates of a user, except the one that the request comes with.
+    REVOKE_USER: Post "/api/v1/users/{name}/revoke",
+        access: Admin, stale: false, timeout: true,
+        query: (), body: Json<RevokeRequest>, response: Json<RevokeResponse>;
+
     /// Create a join token; the token is returned only in this response.
     CREATE_TOKEN: Post "/api/v1/tokens",
         access: Admin, stale: false, timeout: true,

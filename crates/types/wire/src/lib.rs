@@ -36,6 +36,7 @@ mod survival;
 mod take_overs;
 mod upgrade;
 mod usage;
+mod users;
 mod variables;
 mod volumes;
 
@@ -124,6 +125,7 @@ pub use upgrade::{
     version_label,
 };
 pub use usage::{NodeUsage, ReplicaUsage, SilentNode, UsageList, UsageQuery, UsageSample};
+pub use users::{UserInfo, UserList};
 pub use variables::{
     ProjectVariable, ProjectVariables, VariableAssignment, VariablesChanged, VariablesPatch,
 };

@@ -3,14 +3,18 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use smr_alerts::Observations;
+use smr_config::Config;
 use smr_control::Control;
-use smr_model::Neighbour;
+use smr_model::{Neighbour, TroubleSubject};
 use smr_peer::Peers;
 use tokio::sync::watch;
 
 use super::workloads::Workloads;
+use crate::{identity::Identity, join::foreign_token};
 
 pub(super) fn report(
+    (config, identity): (&Config, &Identity),
     control: &Control,
     peers: &Peers,
     others: smr_runtime::OtherNodes,
@@ -27,10 +31,34 @@ pub(super) fn report(
     });
 
     let network = workloads.network.shared();
-    let observe = move || [network.troubles(), found.borrow().clone()].concat();
+    let token = observe_join_token(config, identity, control);
+    let observe = move || [network.troubles(), found.borrow().clone(), token()].concat();
     let reporting = smr_alerts::report_troubles(control.clone(), peers.clone(), others, observe);
 
     Box::pin(async move {
         tokio::join!(watching, reporting);
     })
+}
+
+/// Examines the join token once, and returns a function that reports a foreign one until it is deleted.
+fn observe_join_token(
+    config: &Config,
+    identity: &Identity,
+    control: &Control,
+) -> impl Fn() -> Observations + use<> {
+    let found = config.cluster.token_file.clone().and_then(|path| {
+        let authorities = identity.credentials().authorities().hashes();
+        let members = control.nodes().members().unwrap_or_default();
+        let apis: Vec<String> = members.into_iter().map(|member| member.api).collect();
+
+        let now = jiff::Timestamp::now();
+        let message = foreign_token(&path, &identity.record, (&authorities, &apis), now)?;
+        tracing::warn!("{message}");
+        Some((path, message))
+    });
+
+    move || {
+        let present = found.iter().filter(|(path, _)| path.exists());
+        present.map(|(_, message)| (TroubleSubject::JoinToken, message.clone())).collect()
+    }
 }

@@ -87,6 +87,20 @@ pub enum ClusterError {
         /// As given.
         wanted: String,
     },
+    /// No user of this name has a valid certificate.
+    #[error("no user `{name}` has a valid certificate")]
+    NoUser {
+        /// As given.
+        name: String,
+    },
+    /// A user may not renew the certificate that the request came with.
+    #[error("the certificate of `{name}` cannot renew itself, because {why}")]
+    NotRenewable {
+        /// The name in the certificate.
+        name: String,
+        /// The reason, as a clause.
+        why: &'static str,
+    },
     /// The authorities are not in the keyspace yet.
     #[error("the cluster has no certificate authority yet")]
     NoAuthorities,
@@ -240,9 +254,10 @@ pub enum LinkProblem {
 impl ClusterError {
     pub(super) fn code(&self) -> Code {
         match self {
-            Self::NoNode { .. } | Self::NoToken { .. } | Self::NoCertificate { .. } => {
-                Code::NotFound
-            }
+            Self::NoNode { .. }
+            | Self::NoToken { .. }
+            | Self::NoCertificate { .. }
+            | Self::NoUser { .. } => Code::NotFound,
             Self::NodeNameTaken { .. }
             | Self::AlreadyMember { .. }
             | Self::NodeOnLoopback { .. }
@@ -262,6 +277,7 @@ impl ClusterError {
             Self::MayNotJoin { .. }
             | Self::TokenRefused { .. }
             | Self::NotAMember { .. }
+            | Self::NotRenewable { .. }
             | Self::RoleTooHigh { .. } => Code::Forbidden,
             Self::LinkRefused { .. } => Code::Unauthenticated,
             Self::JoinToken(JoinTokenError::Addresses { .. } | JoinTokenError::BadUrl { .. })
@@ -324,6 +340,10 @@ impl ClusterError {
             }
             Self::NoCertificate { .. } => {
                 "`smrctl cert ls` shows the certificates that were issued".into()
+            }
+            Self::NoUser { .. } => "`smrctl user ls` shows the users".into(),
+            Self::NotRenewable { .. } => {
+                "an administrator issues a new one with `smrctl user create NAME --role ROLE`".into()
             }
             Self::NoAuthorities => {
                 "the first node creates it at startup; try again in a moment".into()

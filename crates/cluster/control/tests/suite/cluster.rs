@@ -210,17 +210,37 @@ async fn certificates_are_listed_and_revoked() {
 
     let why = RevokeRequest { reason: "left".to_owned() };
     let serial = user.identity().serial.clone();
-    let gone =
-        it.admin().revoke(&serial.to_uppercase(), &why, &kim(), now()).await.unwrap().revoked;
+    let gone = it
+        .admin()
+        .revoke(&serial.to_uppercase(), &why, &identity("kim", Role::Admin), now())
+        .await
+        .unwrap()
+        .revoked;
     assert_eq!((gone.len(), gone[0].reason.as_str()), (1, "left (by kim)"));
     assert_eq!(it.admin().revoked_serials().unwrap(), [serial.clone()].into());
-    assert!(it.admin().revoke(&serial, &why, &kim(), now()).await.unwrap().revoked.is_empty());
+    assert!(
+        it.admin()
+            .revoke(&serial, &why, &identity("kim", Role::Admin), now())
+            .await
+            .unwrap()
+            .revoked
+            .is_empty()
+    );
     // Revoking by name covers the remaining certificate.
-    assert_eq!(it.admin().revoke("ann", &why, &kim(), now()).await.unwrap().revoked.len(), 1);
-    let error = it.admin().revoke("bob", &why, &kim(), now()).await.unwrap_err();
+    assert_eq!(
+        it.admin()
+            .revoke("ann", &why, &identity("kim", Role::Admin), now())
+            .await
+            .unwrap()
+            .revoked
+            .len(),
+        1
+    );
+    let error =
+        it.admin().revoke("bob", &why, &identity("kim", Role::Admin), now()).await.unwrap_err();
     assert_eq!(error.code(), Code::NotFound);
     let unknown = "ab".repeat(16);
-    it.admin().revoke(&unknown, &why, &kim(), now()).await.unwrap();
+    it.admin().revoke(&unknown, &why, &identity("kim", Role::Admin), now()).await.unwrap();
     assert_eq!(it.admin().revoked_serials().unwrap().len(), 3);
 
     // Revoked certificates are deleted 90 days after expiry; the unknown serial is kept.
@@ -258,9 +278,18 @@ async fn certificates_of_machines_are_listed_and_revoked_one_by_one() {
     let list = it.admin().certificates(now()).await.unwrap().items;
     assert_eq!(list.iter().map(|c| (c.node, c.local)).collect::<Vec<_>>(), [(None, Some(1))]);
     let why = RevokeRequest::default();
-    let by_name = it.admin().revoke("admin", &why, &kim(), now()).await.unwrap_err();
+    let by_name =
+        it.admin().revoke("admin", &why, &identity("kim", Role::Admin), now()).await.unwrap_err();
     assert_eq!(by_name.code(), Code::NotFound, "all machines would lose theirs");
-    assert_eq!(it.admin().revoke(&serial, &why, &kim(), now()).await.unwrap().revoked.len(), 1);
+    assert_eq!(
+        it.admin()
+            .revoke(&serial, &why, &identity("kim", Role::Admin), now())
+            .await
+            .unwrap()
+            .revoked
+            .len(),
+        1
+    );
 
     let other = founded().await;
     it.admin()
@@ -300,7 +329,10 @@ async fn only_a_member_can_renew_its_certificate() {
     );
     let user = identity("kim", Role::Admin);
     assert!(it.admin().renew(&request, &user, DAY, now()).await.is_err());
-    it.admin().revoke(&old.serial, &RevokeRequest::default(), &kim(), now()).await.unwrap();
+    it.admin()
+        .revoke(&old.serial, &RevokeRequest::default(), &identity("kim", Role::Admin), now())
+        .await
+        .unwrap();
     assert!(it.admin().renew(&request, &old, DAY, now()).await.is_err(), "revoked");
     say(&it, 2, Health::Down).await;
     it.admin().remove_node("two", true, &kim(), now(), None).await.unwrap();
@@ -320,7 +352,10 @@ async fn a_revoked_node_does_not_come_back_when_its_certificate_expires() {
     // Renewed in time; the first certificate expires, then the second is revoked.
     let second = it.admin().renew(&request, &first, DAY * 90, at(24 * 80)).await.unwrap();
     let second = two.key.complete(&second.certificate, &second.authorities).unwrap();
-    it.admin().revoke("two", &RevokeRequest::default(), &kim(), at(24 * 100)).await.unwrap();
+    it.admin()
+        .revoke("two", &RevokeRequest::default(), &identity("kim", Role::Admin), at(24 * 100))
+        .await
+        .unwrap();
     for hours in [24 * 101, 24 * 400] {
         it.admin().delete_expired(at(hours)).await.unwrap();
         for caller in [&first, second.identity()] {

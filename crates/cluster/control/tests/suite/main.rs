@@ -26,5 +26,6 @@ mod shared;
 mod streams;
 mod support;
 mod update;
+mod users;
 mod variables;
 mod workers;

@@ -2,19 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use jiff::Timestamp;
 use smr_model::{ProblemSubject, ReplicaState};
+use smr_wire::UserList;
 
 use super::ClusterView;
 
 impl ClusterView {
     /// Returns those of `subjects` that no longer exist.
-    pub(super) fn removed(&self, subjects: &BTreeSet<ProblemSubject>) -> BTreeSet<ProblemSubject> {
+    pub(super) fn removed(
+        &self,
+        subjects: &BTreeSet<ProblemSubject>,
+        now: Timestamp,
+    ) -> BTreeSet<ProblemSubject> {
         if subjects.is_empty() {
             return BTreeSet::new();
         }
         let replicas = self.replicas.iter().filter(|it| it.state != ReplicaState::Delete);
         let replicas: BTreeSet<_> = replicas.map(|it| &it.key).collect();
         let services: BTreeSet<_> = replicas.iter().map(|key| key.service()).collect();
+        let users = UserList::new(&self.certificates, now).items;
 
         let exists = |subject: &ProblemSubject| match subject {
             ProblemSubject::Replica(replica) => replicas.contains(replica),
@@ -31,12 +38,14 @@ impl ClusterView {
             ProblemSubject::Repository(key) => self.gitops.iter().any(|it| it.key == *key),
             ProblemSubject::Job(key) => self.jobs.iter().any(|it| it.key == *key),
             ProblemSubject::RouteCertificate(host) => self.routes.contains_key(host),
+            ProblemSubject::User(name) => users.iter().any(|it| it.name == *name),
 
             ProblemSubject::ControlPort(node)
             | ProblemSubject::Certificate(node)
             | ProblemSubject::Connection(node)
             | ProblemSubject::Disk(node)
             | ProblemSubject::Host(node)
+            | ProblemSubject::Join(node)
             | ProblemSubject::Lag(node)
             | ProblemSubject::Link(node)
             | ProblemSubject::Node(node)

@@ -45,6 +45,7 @@ impl ClusterView {
                 | TroubleSubject::SecondWriter { .. }
                 | TroubleSubject::ShadowedName { .. }
                 | TroubleSubject::NoVisitors
+                | TroubleSubject::JoinToken
                 | TroubleSubject::Route { .. }
                 | TroubleSubject::Unknown => {}
             }
@@ -55,6 +56,9 @@ impl ClusterView {
         let running: BTreeMap<u64, &NodeView> = running.collect();
         for (reporter, trouble) in self.troubles_of(&running) {
             evaluation.conditions.extend(neighbour_condition(reporter, trouble));
+            if trouble.subject == TroubleSubject::JoinToken {
+                evaluation.conditions.extend([join_condition(reporter, trouble)]);
+            }
 
             if let TroubleSubject::ControlPort { node } = &trouble.subject
                 && let Some(&to) = running.get(node)
@@ -217,6 +221,17 @@ fn neighbour_condition(node: &NodeView, trouble: &Trouble) -> Option<(ProblemSub
     let part = state.replace(' ', "-");
     let object = ProblemSubject::Data { service: service.clone(), node: node.clone(), part };
     Some((object, condition.on(node).of_service(service)))
+}
+
+fn join_condition(node: &NodeView, trouble: &Trouble) -> (ProblemSubject, Condition) {
+    let name = &node.status.name;
+    let reason = format!(
+        "{}; to join that cluster, uninstall this node and install it with the token; to stay, delete the file",
+        trouble.message
+    );
+
+    let condition = Condition::new("not joined", reason, "smrctl cluster status", trouble.since);
+    (ProblemSubject::Join(name.clone()), condition.on(name).warning_if(true))
 }
 
 fn lag_condition(node: &NodeView, trouble: &Trouble) -> (ProblemSubject, Condition) {

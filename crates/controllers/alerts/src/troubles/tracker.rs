@@ -58,12 +58,13 @@ impl Tracker {
         for (subject, message) in seen {
             // A second writer is no passing fault, and every second of it can damage data. A control
             // port is only observed as closed after it has been tried for a while. The address hook
-            // waits for the report of a node that takes no visitors.
+            // waits for the report of a node that takes no visitors. A join token does not change.
             let is_urgent = matches!(
                 subject,
                 TroubleSubject::SecondWriter { .. }
                     | TroubleSubject::ControlPort { .. }
                     | TroubleSubject::NoVisitors
+                    | TroubleSubject::JoinToken
             );
             let begins_after = if is_urgent { Duration::ZERO } else { BEGINS_AFTER };
 

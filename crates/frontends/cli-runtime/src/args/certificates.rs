@@ -12,6 +12,10 @@ pub enum CertCommand {
     #[command(visible_alias = "list")]
     Ls(CertListArgs),
     /// Revoke a certificate, or all certificates of a node or user
+    #[command(
+        after_help = "A serial number also covers the renewals from `smrctl user renew`. The certificate that \
+        this command uses\nis revoked only by its own serial number."
+    )]
     Revoke(CertRevokeArgs),
     /// Get a new certificate for the host of a route now, or retry a failed order
     Renew(CertRenewArgs),

@@ -25,7 +25,7 @@ pub enum NodeCommand {
     /// Create, check and show the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Issue certificates to users
+    /// Create, list and remove users
     #[command(subcommand)]
     User(UserCommand),
     /// Create, verify and restore backups

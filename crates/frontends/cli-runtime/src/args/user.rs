@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 use smr_pki::Role;
 
-use super::ConfigArg;
+use super::{ConfigArg, OutputArg};
 
 /// Commands of `user`.
 #[derive(Debug, Subcommand)]
@@ -14,9 +14,15 @@ pub enum UserCommand {
         smrctl context import\n  smr user create ci --role operator --days 30 > ci.context     # smrctl context \
         import < ci.context\n  smr user create kim --role admin --save                       # smrctl --context kim \
         ps\n\nThe certificate is requested from the cluster through the local node, using that node's admin \
-        context.\nAll nodes reject it shortly after `smrctl cert revoke NAME`."
+        context.\nAll nodes reject it shortly after `smr user rm NAME`."
     )]
     Create(UserCreateArgs),
+    /// List the users, with their roles and the end of their access
+    #[command(visible_alias = "list")]
+    Ls(NodeUserListArgs),
+    /// End a user's access, by revoking all of the user's certificates
+    #[command(visible_alias = "remove")]
+    Rm(NodeUserRemoveArgs),
 }
 
 /// Commands of `smrctl user`.
@@ -27,8 +33,53 @@ pub enum ClientUserCommand {
 Examples:
   smrctl user create ci --role operator --days 90 > ci.context
 
-`smrctl cert ls` lists the users, and `smrctl cert revoke NAME` locks one out.")]
+`smrctl user ls` lists the users, and `smrctl user rm NAME` locks one out.")]
     Create(NewUserArgs),
+    /// List the users, with their roles and the end of their access
+    #[command(
+        visible_alias = "list",
+        after_help = "Root on a manager is an administrator too. `smrctl cert ls` lists those certificates."
+    )]
+    Ls(OutputArg),
+    /// End a user's access, by revoking all of the user's certificates
+    #[command(
+        visible_alias = "remove",
+        after_help = "The certificate that this command uses stays valid, also if it has that name."
+    )]
+    Rm(UserRemoveArgs),
+    /// Renew your own context, or print a new one for another user
+    #[command(after_help = "\
+Examples:
+  smrctl user renew                    # replaces the certificate in your context
+  smrctl user renew ci > ci.context    # for administrators; keeps the role and the lifetime
+
+The previous certificate stays valid until it expires.")]
+    Renew(UserRenewArgs),
+}
+
+/// Arguments of `user rm`.
+#[derive(Debug, Args)]
+pub struct UserRemoveArgs {
+    /// Name of the user
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// Reason for the revocation, as free text
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    pub reason: String,
+}
+
+/// Arguments of `user renew`.
+#[derive(Debug, Args)]
+pub struct UserRenewArgs {
+    /// Name of the user; your own by default
+    #[arg(value_name = "NAME")]
+    pub name: Option<String>,
+    /// Address at which the user reaches the node; taken from the context by default
+    #[arg(long, value_name = "HOST:PORT", requires = "name")]
+    pub api: Option<String>,
+    /// Validity of the certificate in days; that of the previous one by default
+    #[arg(long, value_name = "N", requires = "name", value_parser = clap::value_parser!(u32).range(1..=36500))]
+    pub days: Option<u32>,
 }
 
 /// Arguments of `user create`.
@@ -59,6 +110,31 @@ pub struct NewUserArgs {
 pub struct UserCreateArgs {
     #[command(flatten)]
     pub user: NewUserArgs,
+    #[command(flatten)]
+    pub node: UserNodeArgs,
+}
+
+/// Arguments of `smr user ls`.
+#[derive(Debug, Args)]
+pub struct NodeUserListArgs {
+    #[command(flatten)]
+    pub output: OutputArg,
+    #[command(flatten)]
+    pub node: UserNodeArgs,
+}
+
+/// Arguments of `smr user rm`.
+#[derive(Debug, Args)]
+pub struct NodeUserRemoveArgs {
+    #[command(flatten)]
+    pub user: UserRemoveArgs,
+    #[command(flatten)]
+    pub node: UserNodeArgs,
+}
+
+/// The node through which `smr user` reaches the cluster.
+#[derive(Debug, Args)]
+pub struct UserNodeArgs {
     #[command(flatten)]
     pub config: ConfigArg,
     /// Data directory of the node, if different from the configured one

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use smr_model::{Availability, DiskState, Health};
 use smr_wire::{
     CertificateInfo, HistoryEntry, MemberInfo, NodeView, RaftRole, RolloutView, TokenInfo,
-    TokenState, VolumeView,
+    TokenState, UserInfo, VolumeView,
 };
 
 use super::pairs;
@@ -166,9 +166,24 @@ pub fn volume_table(volumes: &[VolumeView], now: Timestamp) -> Table {
     table
 }
 
-/// Builds the table of `cert ls`.
+/// Builds the table of `user ls`.
+pub fn user_table(users: &[UserInfo], now: Timestamp) -> Table {
+    let mut table = Table::new(["NAME", "ROLE", "ENDS IN", "ENDS ON", "CERTIFICATES"]);
+    for user in users {
+        table.plain_row([
+            user.name.clone(),
+            user.role.clone(),
+            until(user.not_after, now),
+            user.not_after.strftime("%Y-%m-%d").to_string(),
+            user.serials.len().to_string(),
+        ]);
+    }
+    table
+}
+
+/// Builds the table of `cert ls`. A narrow terminal loses the later columns first.
 pub fn certificate_table(certificates: &[CertificateInfo], now: Timestamp) -> Table {
-    let mut table = Table::new(["SERIAL", "NAME", "ROLE", "NODE", "STATE", "ENDS IN", "REASON"]);
+    let mut table = Table::new(["NAME", "ROLE", "STATE", "ENDS IN", "NODE", "SERIAL", "REASON"]);
     for certificate in certificates {
         let state = match certificate.revoked {
             Some(_) => ("revoked", CellColour::Bad),
@@ -177,12 +192,12 @@ pub fn certificate_table(certificates: &[CertificateInfo], now: Timestamp) -> Ta
             None => ("valid", CellColour::Good),
         };
         table.row([
-            (certificate.serial.clone(), CellColour::Plain),
             (certificate.name.clone(), CellColour::Plain),
             (certificate.role.clone(), CellColour::Plain),
-            (certificate_node(certificate), CellColour::Plain),
             (state.0.to_owned(), state.1),
             (until(certificate.not_after, now), CellColour::Plain),
+            (certificate_node(certificate), CellColour::Plain),
+            (certificate.serial.clone(), CellColour::Plain),
             (or_dash(certificate.reason.clone()), CellColour::Plain),
         ]);
     }
@@ -313,6 +328,32 @@ mod tests {
     use smr_model::{Member, NodeHealth, NodeRole, NodeStatus};
 
     use super::*;
+
+    #[test]
+    fn role_and_expiry_are_shown_in_80_columns() {
+        let now = Timestamp::UNIX_EPOCH;
+        let certificate = CertificateInfo {
+            serial: "4f".repeat(16),
+            name: "kimberley.kimberleys-macbook-pro".to_owned(),
+            role: "operator".to_owned(),
+            node: None,
+            local: None,
+            issued: now,
+            not_after: now + SignedDuration::from_hours(300 * 24),
+            days_left: 300,
+            authority_ended: false,
+            revoked: None,
+            reason: String::new(),
+        };
+        let certificates = [certificate];
+        let users = smr_wire::UserList::new(&certificates, now).items;
+
+        for table in [certificate_table(&certificates, now), user_table(&users, now)] {
+            let text = table.render_within(false, Some(80));
+            assert!(text.contains("operator") && text.contains("300d"), "{text}");
+            assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+        }
+    }
 
     fn now() -> Timestamp {
         "2026-01-31T10:00:00Z".parse().unwrap()

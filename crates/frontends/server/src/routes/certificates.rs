@@ -29,6 +29,12 @@ pub(super) struct CertificatePath {
     serial: String,
 }
 
+/// Path parameter that identifies a user.
+#[derive(Debug, Deserialize)]
+pub(super) struct UserPath {
+    name: String,
+}
+
 pub(super) async fn tokens(ReadControl(control): ReadControl) -> Result<Json<TokenList>, Failure> {
     Ok(Json(control.admin().tokens(Timestamp::now()).await?))
 }
@@ -64,6 +70,24 @@ pub(super) async fn create_user(
     Ok(Json(created))
 }
 
+pub(super) async fn renew_user(
+    State(api): State<Api>,
+    caller: Caller,
+) -> Result<Json<UserCreated>, Failure> {
+    let (admin, lifetime) = (api.control.admin(), api.config.user_lifetime);
+    Ok(Json(admin.renew_user(caller.identity(), lifetime, Timestamp::now()).await?))
+}
+
+pub(super) async fn revoke_user(
+    State(api): State<Api>,
+    caller: Caller,
+    Path(path): Path<UserPath>,
+    Json(request): Json<RevokeRequest>,
+) -> Result<Json<RevokeResponse>, Failure> {
+    let (admin, now) = (api.control.admin(), Timestamp::now());
+    Ok(Json(admin.revoke_user(&path.name, &request, caller.identity(), now).await?))
+}
+
 pub(super) async fn list(
     ReadControl(control): ReadControl,
 ) -> Result<Json<CertificateList>, Failure> {
@@ -87,8 +111,8 @@ pub(super) async fn revoke(
     Path(path): Path<CertificatePath>,
     Json(request): Json<RevokeRequest>,
 ) -> Result<Json<RevokeResponse>, Failure> {
-    let (actor, now) = (caller.actor(), Timestamp::now());
-    Ok(Json(api.control.admin().revoke(&path.serial, &request, &actor, now).await?))
+    let (admin, now) = (api.control.admin(), Timestamp::now());
+    Ok(Json(admin.revoke(&path.serial, &request, caller.identity(), now).await?))
 }
 
 pub(super) async fn authorities(

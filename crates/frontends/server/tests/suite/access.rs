@@ -71,6 +71,8 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/tokens", "admin"),
     ("DELETE", "/api/v1/tokens/none", "admin"),
     ("POST", "/api/v1/users", "admin"),
+    ("POST", "/api/v1/users/renew", READ),
+    ("POST", "/api/v1/users/nobody/revoke", "admin"),
     ("POST", "/api/v1/dashboard/links", READ),
     ("GET", "/api/v1/certificates", "admin"),
     ("POST", "/api/v1/certificates", "node"),
