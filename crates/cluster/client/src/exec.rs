@@ -8,7 +8,11 @@ use futures_util::{
     stream::{BoxStream, SplitSink, SplitStream},
 };
 use hyper_util::rt::TokioIo;
-use smr_wire::{Endpoint, ExecControl, ExecQuery, PortQuery, Resize, content::Binary, endpoints};
+use smr_model::ObjectKey;
+use smr_wire::{
+    ApplyQuery, Endpoint, ExecControl, ExecQuery, PortQuery, Resize, StreamItem, content::Binary,
+    endpoints,
+};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_tungstenite::{
     WebSocketStream,
@@ -22,6 +26,7 @@ use crate::{
     dial::dial,
     error::{Cause, transport_error},
     shared_connection::SharedConnection,
+    stream::items,
 };
 
 /// The transport underneath the WebSocket.
@@ -68,6 +73,27 @@ impl Client {
     /// As for [`exec`](Self::exec).
     pub async fn run(&self, group: &str, replica: &str, query: &ExecQuery) -> Result<Exec, Error> {
         self.open_session(&endpoints::RUN, [group, replica], query).await
+    }
+
+    /// Prepares a command in a service of the project in `body`. Returns the service to [`run`](Self::run)
+    /// it beside, and a stream of heartbeats. A temporary service is removed once that is dropped.
+    ///
+    /// # Errors
+    /// As for [`exec`](Self::exec).
+    pub async fn prepare_one_off(
+        &self,
+        service: &ObjectKey,
+        query: &ApplyQuery,
+        body: String,
+    ) -> Result<(ObjectKey, BoxStream<'static, Result<StreamItem, Error>>), Error> {
+        let endpoint = &endpoints::PREPARE_ONE_OFF;
+        let request = self.request(endpoint, [&service.group, &service.name], query, body);
+        let mut stream = items(self.chunks(request, true).await?, endpoint.route.path).boxed();
+
+        match stream.next().await.transpose()? {
+            Some(StreamItem::Event(event)) => Ok((event.object, stream)),
+            _ => Err(closed_error(self.url())),
+        }
     }
 
     /// Connects to a TCP port of a replica's container. The session's input and standard output are

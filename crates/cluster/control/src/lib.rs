@@ -95,5 +95,6 @@ pub use smr_planning::{
     Actor, ApplyRequest, ComposeInput, DecryptedObject, Disclosure, GenerationInputs, Home,
     HostReservations, KEPT_GENERATIONS, Listening, NetworkState, ObjectSnapshot, OpenedPorts,
     OrphanPolicy, OverlayNetwork, Precondition, ProjectData, PushedImage, ReplicaView, TakingOver,
+    TemporaryService,
 };
 pub use smr_scheduler::{platform_arch, runs_natively};

@@ -6,6 +6,7 @@ pub(crate) mod data;
 pub(crate) mod gitops;
 pub(crate) mod list;
 pub(crate) mod names;
+pub(crate) mod one_offs;
 pub(crate) mod orphans;
 pub(crate) mod take_overs;
 pub(crate) mod variables;

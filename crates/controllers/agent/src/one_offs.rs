@@ -165,7 +165,17 @@ impl Runner {
             *PROCESS_TOKEN,
             NEXT_ID.fetch_add(1, Ordering::Relaxed)
         );
-        spec.command.clone_from(&command.command);
+        // As in Docker, the service's command belongs to its entry point.
+        if !command.command.is_empty() || entrypoint.is_some() {
+            spec.command.clone_from(&command.command);
+        }
+        for variable in &command.env {
+            spec.env.retain(|it| it.split('=').next() != variable.split('=').next());
+            spec.env.push(variable.clone());
+        }
+        if let Some(directory) = &command.working_dir {
+            spec.working_dir.clone_from(directory);
+        }
         if let Some(entrypoint) = entrypoint {
             spec.entrypoint = vec![entrypoint.clone()];
         }

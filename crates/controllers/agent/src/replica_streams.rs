@@ -277,6 +277,10 @@ fn exec_request(query: &ExecQuery) -> Result<ExecRequest, ApiError> {
         command,
         tty: query.tty,
         stdin: query.stdin,
+        env: query
+            .variables()
+            .ok_or_else(|| ApiError::new(Code::BadRequest, "`env` is invalid"))?,
+        working_dir: (!query.workdir.is_empty()).then(|| query.workdir.clone()),
         user: (!query.user.is_empty()).then(|| query.user.clone()),
         size: size.map(|(columns, rows)| TerminalSize { columns, rows }),
         ..ExecRequest::default()

@@ -29,6 +29,10 @@ pub(crate) async fn run(term: Term) -> Result<(), ControllerError> {
             Err(error) => return Err(error.into()),
         }
 
+        if let Err(error) = term.control().projects().end_abandoned_one_offs().await {
+            tracing::debug!(%error, "cannot remove the temporary services of commands yet");
+        }
+
         let data = term.control().data();
         if !known.removed.is_empty()
             && let Err(error) =

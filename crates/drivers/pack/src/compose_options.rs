@@ -16,6 +16,8 @@ pub struct ComposeOptions {
     pub directory_name: Option<String>,
     /// The active profiles.
     pub profiles: Vec<String>,
+    /// A service that a command names. Its profiles are active too.
+    pub named_service: Option<String>,
     /// Environment variables.
     pub environment: BTreeMap<String, String>,
     /// The files that have taken the place of `.env`; see [`Self::read_env_files`].
@@ -97,6 +99,7 @@ pub(crate) fn options(
         project_name: compose.project_name.clone(),
         directory_name: compose.directory_name.clone().unwrap_or_else(|| directory.to_owned()),
         profiles: compose.profiles.clone(),
+        named_service: compose.named_service.clone(),
         variables: vec![overrides, compose.environment.clone()],
         budget: compose.budget,
         env_files: compose.env_files.clone(),

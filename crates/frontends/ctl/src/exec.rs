@@ -1,16 +1,22 @@
 //! `exec` and `run`: run a command in a replica's container, or in a new one-off container.
 
-use std::io::{self, IsTerminal as _};
+mod files;
+
+use std::{
+    collections::BTreeMap,
+    io::{self, IsTerminal as _},
+};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use rustix::fs::FileType;
+use rustix::{fs::FileType, process::getpgrp, termios::tcgetpgrp};
 use smr_cli_runtime::{
     args::{ExecArgs, RunArgs},
     error::Error,
     settings::Settings,
 };
 use smr_client::{Client, Exec, ExecInput, ExecOutput, LogSource};
+use smr_model::{Feature, ObjectRef, ReplicaState, ReplicaStatus};
 use smr_wire::{ExecQuery, ReplicaQuery};
 use tokio::{
     io::AsyncReadExt as _,
@@ -19,55 +25,117 @@ use tokio::{
 
 use super::{
     Outcome,
-    replica::{ResolvedReplicas, with_replica, with_replicas},
+    features::require_feature,
+    replica::{ResolvedReplicas, with_replicas},
+    source::environment,
 };
 
-/// Runs a command in a replica's container and returns its exit code.
+/// Runs a command in a replica's container and returns its exit code. For a service, uses the first
+/// replica that is ready.
 pub(crate) async fn exec(settings: &Settings, args: &ExecArgs) -> Outcome {
-    let query = query(args)?;
+    let query = query(settings, args).await?;
 
-    let exec = with_replica(settings, &args.replica.replica, async |client, group, replica| {
-        client.exec(group, replica, &query).await
-    });
-    forward_io(settings, exec.await?, &query).await
-}
-
-/// Runs a command in a one-off container next to a replica. For an object, uses the first replica
-/// whose node is up.
-pub(crate) async fn run(settings: &Settings, args: RunArgs) -> Outcome {
-    let query = ExecQuery { entrypoint: args.entrypoint, ..query(&args.exec)? };
     let start = async |client: &Client, group: &str, replica: &str| {
-        client.run(group, replica, &query).await
+        client.exec(group, replica, &query).await
     };
-    let exec = match with_replicas(settings, &args.exec.replica.replica, &start).await? {
-        ResolvedReplicas::One(exec) => exec,
-        ResolvedReplicas::Object(replicas) => {
-            let (client, first) = (settings.client()?, &replicas[0]);
-            let of_object =
-                ReplicaQuery { group: Some(first.group.clone()), name: Some(first.name.clone()) };
-            let statuses = client.replicas(&of_object).await?.items;
-            let reachable = statuses.iter().find(|it| it.node_id != 0 && !it.node_down);
-            let key = reachable.map_or(first, |it| &it.key);
-            start(&client, &key.group, &key.generated_name()).await?
-        }
-    };
+    let exec = in_replica(settings, &args.replica.replica, start, readiness).await?;
     forward_io(settings, exec, &query).await
 }
 
-fn query(args: &ExecArgs) -> Result<ExecQuery, Error> {
-    let command = words(args)?;
+/// Runs a command in a one-off container, from the project's files or as a copy of a deployed service.
+pub(crate) async fn run(settings: &Settings, args: RunArgs) -> Outcome {
+    let entrypoint = args.entrypoint.clone();
+    let query = ExecQuery { entrypoint, ..query(settings, &args.exec).await? };
+    files::run(settings, &args, query).await
+}
+
+/// Runs a command next to a replica. For a service, uses the first replica whose node is up.
+async fn run_beside(settings: &Settings, resource: &ObjectRef, query: &ExecQuery) -> Outcome {
+    let start =
+        async |client: &Client, group: &str, replica: &str| client.run(group, replica, query).await;
+    let exec = in_replica(settings, resource, start, is_reachable).await?;
+    forward_io(settings, exec, query).await
+}
+
+/// Calls `request` for the replica that the argument names, or for the first of a service's best ones.
+async fn in_replica<T, R: Ord>(
+    settings: &Settings,
+    resource: &ObjectRef,
+    request: impl AsyncFn(&Client, &str, &str) -> Result<T, smr_client::Error>,
+    rank: fn(&ReplicaStatus) -> R,
+) -> Result<T, Error> {
+    let replicas = match with_replicas(settings, resource, &request).await? {
+        ResolvedReplicas::One(response) => return Ok(response),
+        ResolvedReplicas::Object(replicas) => replicas,
+    };
+
+    let (client, first) = (settings.client()?, &replicas[0]);
+    let of_service =
+        ReplicaQuery { group: Some(first.group.clone()), name: Some(first.name.clone()) };
+    let statuses = client.replicas(&of_service).await?.items;
+    let key = first_best(&statuses, rank).map_or(first, |it| &it.key);
+    Ok(request(&client, &key.group, &key.generated_name()).await?)
+}
+
+fn first_best<R: Ord>(
+    statuses: &[ReplicaStatus],
+    rank: fn(&ReplicaStatus) -> R,
+) -> Option<&ReplicaStatus> {
+    statuses.iter().min_by_key(|it| std::cmp::Reverse(rank(it)))
+}
+
+fn is_reachable(replica: &ReplicaStatus) -> bool {
+    replica.node_id != 0 && !replica.node_down
+}
+
+/// A container that fails its checks is still worth a look, if no other one is ready.
+fn readiness(replica: &ReplicaStatus) -> (bool, bool, bool) {
+    let runs = replica.state == ReplicaState::Running || replica.state.awaits_readiness();
+    (is_reachable(replica), runs, replica.ready)
+}
+
+async fn query(settings: &Settings, args: &ExecArgs) -> Result<ExecQuery, Error> {
+    let json = |list: &[String]| {
+        serde_json::to_string(list).expect("a list of strings always serializes to JSON")
+    };
+    let command = json(&words(args)?);
+    let variables = variables(args, &environment())?;
     let Streams { input, tty } = streams(args, Input::detect(), io::stdout().is_terminal())?;
     let size = tty.then(crossterm::terminal::size).and_then(Result::ok);
+
+    if !variables.is_empty() || args.workdir.is_some() {
+        let flag = if variables.is_empty() { "--workdir" } else { "--env" };
+        require_feature(&settings.client()?, Feature::SafeDefaults, flag).await?;
+    }
     Ok(ExecQuery {
-        command: serde_json::to_string(&command)
-            .expect("a list of strings always serializes to JSON"),
+        command,
         tty,
         stdin: input,
         user: args.user.clone(),
+        env: if variables.is_empty() { String::new() } else { json(&variables) },
+        workdir: args.workdir.clone().unwrap_or_default(),
         entrypoint: None,
         width: size.map(|(width, _)| width),
         height: size.map(|(_, height)| height),
     })
+}
+
+/// Returns the assignments of `-e`. A name that is not set here keeps the container's value.
+fn variables(args: &ExecArgs, here: &BTreeMap<String, String>) -> Result<Vec<String>, Error> {
+    if args.env.iter().any(|it| it.is_empty() || it.starts_with('=')) {
+        return Err(Error::usage(
+            "a variable of `-e` has no name",
+            "write `-e NAME=VALUE` or `-e NAME`",
+        ));
+    }
+    let assignment = |text: &String| {
+        if text.contains('=') {
+            Some(text.clone())
+        } else {
+            Some(format!("{text}={}", here.get(text)?))
+        }
+    };
+    Ok(args.env.iter().filter_map(assignment).collect())
 }
 
 /// Forwards input and output until the command exits.
@@ -110,6 +178,8 @@ async fn forward_io(settings: &Settings, exec: Exec, query: &ExecQuery) -> Outco
 enum Input {
     /// A terminal.
     Terminal,
+    /// A terminal that another process group has, as under `timeout` in a script. Using it would stop this one.
+    Background,
     /// A pipe, socket or file, which may have data now or later.
     Data,
     /// `/dev/null` or another device, or nothing.
@@ -119,7 +189,9 @@ enum Input {
 impl Input {
     fn detect() -> Self {
         let stdin = io::stdin();
+        let is_background = tcgetpgrp(&stdin).is_ok_and(|foreground| foreground != getpgrp());
         match rustix::fs::fstat(&stdin).map(|it| FileType::from_raw_mode(it.st_mode)) {
+            _ if is_background => Self::Background,
             _ if stdin.is_terminal() => Self::Terminal,
             Ok(FileType::CharacterDevice | FileType::Directory) | Err(_) => Self::Nothing,
             Ok(_) => Self::Data,
@@ -139,10 +211,10 @@ struct Streams {
     tty: bool,
 }
 
-/// Decides which streams to attach. The default shell is interactive when run on a terminal.
+/// Decides which streams to attach. On a terminal, a command is interactive.
 /// Data is always forwarded, as in Compose: an import that read nothing would look like a success.
 fn streams(args: &ExecArgs, stdin: Input, stdout: bool) -> Result<Streams, Error> {
-    if args.tty && stdin != Input::Terminal {
+    if args.tty && !matches!(stdin, Input::Terminal | Input::Background) {
         return Err(Error::usage(
             "`-t` requires a terminal, but standard input is not one",
             "omit `-t`; `-i` alone forwards standard input",
@@ -152,9 +224,8 @@ fn streams(args: &ExecArgs, stdin: Input, stdout: bool) -> Result<Streams, Error
         return Ok(Streams { input: true, tty: false });
     }
     let terminal = stdin == Input::Terminal && stdout;
-    let shell = args.command.is_none() && args.words.is_empty();
-    let input = args.interactive || stdin == Input::Data || (shell && terminal);
-    Ok(Streams { input, tty: args.tty || (input && terminal) })
+    let input = args.interactive || stdin == Input::Data || terminal;
+    Ok(Streams { input, tty: args.tty || terminal })
 }
 
 fn words(args: &ExecArgs) -> Result<Vec<String>, Error> {
@@ -258,9 +329,43 @@ mod tests {
         assert_eq!(given(&["-i", REPLICA, "cat"], Nothing, true), (true, false));
         assert_eq!(given(&["--it", REPLICA, "cat"], Terminal, true), (true, true));
         assert_eq!(given(&[REPLICA, "psql"], Data, true), (true, false), "a dump in a pipe");
-        assert_eq!(given(&[REPLICA, "ls"], Terminal, true), (false, false));
+        assert_eq!(given(&[REPLICA, "sh"], Terminal, true), (true, true));
+        assert_eq!(given(&["-T", REPLICA, "sh"], Terminal, true), (true, false));
+        assert_eq!(given(&[REPLICA, "pg_dump"], Terminal, false), (false, false), "into a file");
+        assert_eq!(given(&[REPLICA, "ls"], Background, true), (false, false));
         assert_eq!(given(&[REPLICA], Terminal, true), (true, true), "a shell at the terminal");
         assert_eq!(given(&[REPLICA], Nothing, true), (false, false));
+    }
+
+    #[test]
+    fn variables_are_given_or_passed_on() {
+        let here = BTreeMap::from([("HERE".to_owned(), "1".to_owned())]);
+        let args = exec(&["-e", "A=b=c", "-e", "HERE", "-e", "UNSET", "web", "env", "-e", "B=1"]);
+        assert_eq!(variables(&args, &here).unwrap(), ["A=b=c", "HERE=1"]);
+
+        let error = variables(&exec(&["-e", "=hunter2", "web"]), &here).unwrap_err();
+        assert!(!error.to_string().contains("hunter2"), "{error}");
+    }
+
+    #[test]
+    fn a_service_means_its_first_ready_replica() {
+        let replica = |index, state, ready| {
+            let key = smr_model::ReplicaKey::new("shop", "web", index);
+            ReplicaStatus {
+                state,
+                ready,
+                ..ReplicaStatus::new(key, "n1", 1, jiff::Timestamp::UNIX_EPOCH)
+            }
+        };
+        let all = [
+            replica(1, ReplicaState::Stopped, false),
+            replica(2, ReplicaState::Running, false),
+            replica(3, ReplicaState::Running, true),
+            replica(4, ReplicaState::Running, true),
+        ];
+        let chosen =
+            |replicas: &[ReplicaStatus]| first_best(replicas, readiness).unwrap().key.index;
+        assert_eq!((chosen(&all), chosen(&all[..2])), (3, 2));
     }
 
     #[test]

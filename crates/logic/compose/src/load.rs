@@ -40,6 +40,8 @@ pub struct Options {
     pub directory_name: String,
     /// The active profiles.
     pub profiles: Vec<String>,
+    /// A service that a command names. As in Compose, its profiles are active too.
+    pub named_service: Option<String>,
     /// Layers of variables, highest precedence first. `stored` and then `.env` rank below all of them.
     pub variables: Vec<BTreeMap<String, String>>,
     /// The variables that the cluster has for the project that [`project_name`] names.
@@ -116,6 +118,13 @@ pub fn load(paths: &[PathBuf], options: &Options, files: &dyn Files) -> (Project
     if profiles.is_empty() {
         let from_env = variables.get("COMPOSE_PROFILES").unwrap_or_default();
         profiles = from_env.split(',').map(|name| name.trim().to_owned()).collect();
+    }
+    let named = options.named_service.as_deref().map(crate::convert::object_name);
+    for (name, service) in model.services.iter().flat_map(|it| &it.entries) {
+        if Some(crate::convert::object_name(name)) == named {
+            profiles
+                .extend(service.profiles.iter().flat_map(|it| &it.0).map(|it| it.value.clone()));
+        }
     }
     let written_name = model.name.as_ref().map(|it| it.value.clone());
     let usual_name = written_name.unwrap_or_else(|| normalized_name(&options.directory_name));

@@ -100,7 +100,8 @@ impl<'a> SurvivalFacts<'a> {
     fn lasting_spec(&self, key: &ServiceKey) -> Option<&'a ContainersSpec> {
         let definition: &'a Definition = self.definitions.get(key)?;
         let Spec::Containers(spec, _) = &definition.spec else { return None };
-        (definition.step_of().is_none() && !spec.remove_when_done).then_some(spec)
+        let is_lasting = !spec.remove_when_done && !definition.is_temporary();
+        (definition.step_of().is_none() && is_lasting).then_some(spec)
     }
 
     fn display_name(&self, key: &ServiceKey) -> String {

@@ -51,6 +51,7 @@ pub use planner::{CertificateFacts, Cipher, Planner, Rows};
 pub use projects::{
     data::ProjectData,
     names::{deployment_named, is_from_stack},
+    one_offs::{OneOffPlan, TemporaryService},
     take_overs::{TakenOver, TakingOver, in_progress, ports::OpenedPorts},
 };
 pub use removal::Removal;

@@ -118,7 +118,7 @@ pub struct Rendered {
     pub restart_delay: Option<Duration>,
     /// Whether an uninterrupted exit with code 0 completes the replica even under [`RestartPolicy::Always`].
     pub complete_on_success: bool,
-    /// Whether the replica has no main container, and only runs on its schedule.
+    /// Whether the replica has no main container, and only runs on its schedule or for a command.
     pub is_scheduled: bool,
     /// Whether it counts as completed without a container.
     pub is_skipped: bool,
@@ -263,7 +263,7 @@ fn rendered(
         restart_window: spec.restart_window.map(|it| it.0),
         restart_delay: spec.restart_delay.map(|it| it.0),
         complete_on_success: spec.complete_on_success,
-        is_scheduled: spec.schedule.is_some(),
+        is_scheduled: spec.schedule.is_some() || definition.is_temporary(),
         min_uptime: min_uptime(spec),
         is_skipped: definition.meta.annotations.contains_key(smr_model::annotations::SKIPPED),
         stop_timeout: spec.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, |t| t.0),

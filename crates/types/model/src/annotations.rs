@@ -16,6 +16,10 @@ pub const DOCKER_REQUEST: &str = "io.smr.docker.request";
 /// On a job from `pre_start`: the name of the service whose releases it precedes.
 pub const STEP_OF: &str = "io.smr.step-of";
 
+/// On the objects that exist only while `smrctl run` runs a command from a project's files. Such a service
+/// starts no container of its own.
+pub const TEMPORARY: &str = "io.smr.temporary";
+
 /// On a step whose service accepts that it does not see some volumes.
 pub const UNPREPARED_VOLUMES: &str = "io.smr.unprepared-volumes";
 
@@ -35,6 +39,11 @@ pub const SKIPPED: &str = "io.smr.skipped";
 pub const FORCE_LABEL: &str = "io.smr.swarm.force-update";
 
 impl crate::Definition {
+    /// Returns whether it exists only for a one-off command.
+    pub fn is_temporary(&self) -> bool {
+        self.meta.annotations.contains_key(TEMPORARY)
+    }
+
     /// Returns the service that this job is a step of.
     pub fn step_of(&self) -> Option<crate::ObjectKey> {
         let name = self.meta.annotations.get(STEP_OF).filter(|it| **it != self.meta.name)?;

@@ -68,9 +68,13 @@ async fn open(
     container: Container,
 ) -> Result<Response, Failure> {
     let command: Result<Vec<String>, _> = smr_model::parse_request_json(query.command.as_bytes());
-    if !command.is_ok_and(|command| !command.is_empty()) {
+    if !command.is_ok_and(|command| !command.is_empty() || matches!(container, Container::New)) {
         let message = "parameter `command` must be a JSON array of at least one string";
         return Err(Failure::new(Code::BadRequest, message).hint("use `[\"ls\", \"-l\"]`"));
+    }
+    if query.variables().is_none() {
+        let message = "parameter `env` must be a JSON array of assignments";
+        return Err(Failure::new(Code::BadRequest, message).hint("use `[\"NAME=VALUE\"]`"));
     }
     let replica = api.control.replicas().find_replica(&path.group, &path.replica).await?.key;
     let upgrade = websocket(&api, request).await?;

@@ -127,7 +127,9 @@ impl Plan<'_> {
     /// Returns whether a member has no say in `failoverAfter`. A step cannot even be given that field.
     pub(super) fn never_serves(&self, member: &ReplicaKey) -> Result<bool> {
         let defined = self.defined_replica(member)?;
-        Ok(defined.is_some_and(|it| it.is_dormant() || it.definition.step_of().is_some()))
+        Ok(defined.is_some_and(|it| {
+            it.is_dormant() || it.definition.step_of().is_some() || it.definition.is_temporary()
+        }))
     }
 
     /// Fails over if every replica of the set asks for that, and its node has stopped them by now.
