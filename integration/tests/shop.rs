@@ -37,16 +37,16 @@ mod main_flow {
 }
 
 #[test]
-fn applying_hello_twice_changes_nothing() {
+fn applying_a_pack_twice_changes_nothing() {
     let Some(lab) = Lab::require() else { return };
     let node = Node::start(&lab, "").unwrap();
-    node.ok(&["apply", &example("hello"), "--wait"]).unwrap();
+    node.ok(&["apply", &example("pack"), "--wait"]).unwrap();
     let before = node.wait_running("hello-", 1, Duration::from_secs(30)).unwrap();
     let page = || lab.curl(&["-f", "http://127.0.0.1:8080/"]).map_err(|error| format!("{error:#}"));
     let page = wait("the page", Duration::from_secs(10), page).unwrap();
     assert!(page.starts_with("Hello from hello-web-1 on node "), "{page}");
 
-    node.ok(&["apply", &example("hello"), "--wait"]).unwrap();
+    node.ok(&["apply", &example("pack"), "--wait"]).unwrap();
     assert_eq!(node.containers("hello-").unwrap(), before);
 }
 

@@ -9,7 +9,7 @@
     ];
     services.smr = {
       enable = true;
-      settings.bootstrap.manifests = ../../examples/hello/definitions;
+      settings.bootstrap.manifests = ../../examples/pack/definitions;
     };
   };
 

@@ -18,7 +18,7 @@
       ];
       services.smr.enable = true;
       specialisation.next.configuration.services.smr.package = next;
-      environment.etc."hello".source = ../../examples/hello;
+      environment.etc."hello".source = ../../examples/pack;
       environment.etc."next".source = next;
     };
 

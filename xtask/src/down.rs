@@ -23,7 +23,7 @@ pub(crate) fn down(purge: bool) -> Result<()> {
     match up::running() {
         Some(pid) => {
             if purge {
-                for example in ["examples/hello", "examples/shop"] {
+                for example in ["examples/hello", "examples/compose", "examples/shop"] {
                     // Ignore errors: the example may never have been applied.
                     let _ = output(up::smrctl().args(["remove", "--volumes", example]));
                 }

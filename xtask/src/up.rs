@@ -51,7 +51,7 @@ pub(crate) fn up(words: &[&str]) -> Result<()> {
     let docker = host::engine(version)?;
     let changed = [install_images(&docker, set.as_deref())?, build()?, write_config(&docker)?];
     let started = start_node(changed.contains(&true))?;
-    let applied = output(smrctl().args(["apply", "examples/hello", "--wait"]))
+    let applied = output(smrctl().args(["up", "examples/hello"]))
         .context("examples/hello was not applied")?;
     if started {
         print!("{applied}");
@@ -80,10 +80,11 @@ fn next_steps(took: Duration) {
         "
 Ready after {:.0} s. Try next:
   export PATH={}:$PATH
-  smrctl ps
-  smrctl logs {REPLICA}
-  $EDITOR examples/hello/definitions/hello.yaml && smrctl apply examples/hello --wait
-  cargo xtask up --images shop && smrctl apply examples/shop --wait && curl http://127.0.0.1:8090/stock
+  cd examples/hello
+  smrctl status
+  smrctl exec web sh
+  $EDITOR compose.yaml && smrctl up
+  cargo xtask up --images shop && smrctl up ../compose && curl http://127.0.0.1:8091
   cargo xtask down            (keeps data; add --purge to remove it)
 Node log: {}",
         took.as_secs_f64(),

@@ -8,7 +8,7 @@ mod texts;
 use machine::Machine;
 
 /// The example pack that every method must also run.
-const EXAMPLE: &str = "../examples/hello/definitions/hello.yaml";
+const EXAMPLE: &str = "../examples/pack/definitions/hello.yaml";
 
 /// The `smrctl` command for a machine that has only Docker.
 const IN_CONTAINER: &str = "docker exec --interactive smr /smrctl";

@@ -51,6 +51,7 @@ const CI_AREAS: &[&str] = &[
     "rollouts",
     "sessions",
     "shop",
+    "up",
     "upgrade_released",
     "usage",
     "users",

@@ -92,6 +92,9 @@ impl Client {
     }
 
     fn route_request(&self, route: &Route, names: &[&str]) -> RequestBuilder {
+        if let Some(hook) = self.on_change.as_ref().filter(|_| route.is_change()) {
+            hook.0();
+        }
         let method = match route.method {
             Method::Get => http::Method::GET,
             Method::Post => http::Method::POST,

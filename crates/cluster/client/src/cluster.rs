@@ -296,6 +296,11 @@ impl Client {
         self.call(&endpoints::GET_PROJECT, [name], &(), ()).await
     }
 
+    /// Lists the Compose projects, each with its newest release.
+    pub async fn projects(&self) -> Result<smr_wire::ProjectList, Error> {
+        self.call(&endpoints::LIST_PROJECTS, [], &(), ()).await
+    }
+
     /// Deletes the objects of a Compose project.
     pub async fn delete_project(
         &self,

@@ -51,6 +51,17 @@ pub struct Client {
     stale: bool,
     /// Present if the node's version is checked, and set once that has passed.
     version_check: Option<Arc<OnceCell<()>>>,
+    pub(crate) on_change: Option<ChangeHook>,
+}
+
+/// Called before each request that changes the cluster.
+#[derive(Clone)]
+pub(crate) struct ChangeHook(pub(crate) Arc<dyn Fn() + Send + Sync>);
+
+impl fmt::Debug for ChangeHook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ChangeHook")
+    }
 }
 
 /// The transport for requests.
@@ -167,6 +178,7 @@ impl Client {
             options,
             stale: false,
             version_check: None,
+            on_change: None,
         })
     }
 
@@ -193,6 +205,7 @@ impl Client {
             options,
             stale: false,
             version_check: None,
+            on_change: None,
         })
     }
 
@@ -202,6 +215,12 @@ impl Client {
     #[must_use]
     pub fn with_stale_reads(&self, stale: bool) -> Self {
         Self { stale, ..self.clone() }
+    }
+
+    /// Has `hook` called before each request that changes the cluster.
+    #[must_use]
+    pub fn with_change_hook(self, hook: impl Fn() + Send + Sync + 'static) -> Self {
+        Self { on_change: Some(ChangeHook(Arc::new(hook))), ..self }
     }
 
     /// Makes every request fail if the node is older than the previous release.

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
-use smr_model::ProblemScope;
+use smr_model::{ProblemScope, vocabulary};
 use smr_wire::Alert;
 
 use crate::{condition::format_minute, state::Notifications};
@@ -33,8 +33,8 @@ impl Message {
     pub(crate) fn new(batch: &Notifications, node: &str) -> Self {
         let Notifications { fired: begun, resolved: ended } = batch;
         let title = match (begun.as_slice(), ended.as_slice()) {
-            ([single], []) => format!("{}: {}", single.object, single.state),
-            ([], [single]) => format!("{}: {}", single.object, resolution(single)),
+            ([single], []) => format!("{}: {}", subject(single), vocabulary::state(&single.state)),
+            ([], [single]) => format!("{}: {}", subject(single), resolution(single)),
             (begun, []) => format!("{} alerts", begun.len()),
             ([], ended) => format!("{} alerts resolved", ended.len()),
             (begun, ended) => format!("{} new alerts, {} resolved", begun.len(), ended.len()),
@@ -42,7 +42,8 @@ impl Message {
         let mut text = String::new();
         for alert in begun.iter().take(MAX_TEXT_ALERTS) {
             let since = format_minute(alert.since);
-            let _ = writeln!(text, "{}: {} since {since}", object_label(alert), alert.state);
+            let state = vocabulary::state(&alert.state);
+            let _ = writeln!(text, "{}: {state} since {since}", object_label(alert));
             if !alert.reason.is_empty() {
                 let _ = writeln!(text, "  {}", short_reason(&alert.reason));
             }
@@ -53,7 +54,8 @@ impl Message {
             let (since, end) =
                 (format_minute(alert.since), alert.ended.map(format_minute).unwrap_or_default());
             let _ = writeln!(text, "{}: {}", object_label(alert), resolution(alert));
-            let _ = writeln!(text, "  state was {} from {since} to {end}", alert.state);
+            let state = vocabulary::state(&alert.state);
+            let _ = writeln!(text, "  state was {state} from {since} to {end}");
         }
         write_overflow(&mut text, ended.len());
         let data = json!({
@@ -89,7 +91,16 @@ fn resolution(alert: &Alert) -> &'static str {
 fn object_label(alert: &Alert) -> String {
     let is_named = alert.node.is_empty()
         || matches!(alert.object.scope(), ProblemScope::Node(_) | ProblemScope::Everything);
-    if is_named { alert.object.to_string() } else { format!("{} on {}", alert.object, alert.node) }
+    if is_named { subject(alert) } else { format!("{} on {}", subject(alert), alert.node) }
+}
+
+fn subject(alert: &Alert) -> String {
+    match alert.object.scope() {
+        ProblemScope::Object { group, .. } => {
+            vocabulary::shorten_keys(&alert.object.to_string(), group)
+        }
+        _ => alert.object.to_string(),
+    }
 }
 
 fn write_overflow(text: &mut String, total: usize) {

@@ -73,5 +73,9 @@ pub fn is_loopback(url: &Url) -> bool {
 /// Returns the cryptography for TLS outside the cluster.
 #[expect(deprecated, reason = "`ring` is the only cryptography library of the program")]
 pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    use rustls::crypto::ring::{default_provider, kx_group};
+
+    // The library's first choice is P-384, which costs each side of a handshake about a millisecond.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(rustls::crypto::CryptoProvider { kx_groups, ..default_provider() })
 }

@@ -21,6 +21,33 @@ pub fn is_project(path: &Path) -> bool {
     }
 }
 
+/// Returns `start` if it has a Compose project, or else the nearest directory above it that has one.
+pub fn find_project_directory(start: &Path) -> Option<PathBuf> {
+    if is_project(start) {
+        return Some(start.to_owned());
+    }
+    let absolute = std::path::absolute(start).ok()?;
+    absolute.ancestors().skip(1).find(|dir| is_project(dir)).map(Path::to_owned)
+}
+
+/// Returns whether a warning about this field of a file can mean neither an exposure nor a loss.
+fn is_harmless(path: &str) -> bool {
+    const FIELDS: [&str; 10] = [
+        "build",
+        "container_name",
+        "depends_on",
+        "deploy",
+        "develop",
+        "healthcheck",
+        "links",
+        "logging",
+        "platform",
+        "restart",
+    ];
+    let mut parts = path.split(['.', '[']);
+    parts.next() == Some("services") && parts.nth(1).is_some_and(|field| FIELDS.contains(&field))
+}
+
 /// Returns the name of the Compose project in a directory, or `None` if there is none. Unlike an apply,
 /// this does not need the variables of its services.
 ///
@@ -180,6 +207,10 @@ fn project(
         objects: sources.clone().map(|(kind, name, _)| (kind.to_owned(), name)).collect(),
         sources: sources.map(|(_, _, source)| source).collect(),
         warnings: report.issues.iter().map(ToString::to_string).collect(),
+        harmless: (report.issues.iter().enumerate())
+            .filter(|(_, issue)| is_harmless(&issue.path))
+            .map(|(at, issue)| (at, format!("{}: {}", issue.path, issue.message)))
+            .collect(),
         notes: report.notes.iter().map(ToString::to_string).collect(),
         inactive: project.inactive,
         is_name_derived: project.is_name_derived,

@@ -27,7 +27,9 @@ mod project_files;
 mod render;
 mod source_text;
 
-pub use compose::{is_project, project_name, read_project, read_project_text};
+pub use compose::{
+    find_project_directory, is_project, project_name, read_project, read_project_text,
+};
 pub use compose_options::{ComposeOptions, read_variables};
 pub use directory::{is_in_pack, is_pack, read_dir, read_encrypted_dir, read_memory_dir};
 pub use disk::{read_source as read_file, read_stdin, read_text};
@@ -38,6 +40,6 @@ pub use memory::{MemoryDir, PathConflict};
 pub use project_files::{continues_project, is_compose, is_compose_file};
 pub use smr_compose::{
     BakeFile, BakeOutput, Budget, BuildPlan, BuildSelection, DEFAULT_FILE_NAMES as COMPOSE_FILES,
-    StoredVariables, escape_template, resolve as resolve_path,
+    StoredVariables, escape_template, resolve as resolve_path, service_object_name,
 };
 pub use source_text::{SourceText, origin};

@@ -12,6 +12,8 @@ pub struct LoadedSources {
     pub sources: Vec<SourceText>,
     /// Warnings about likely errors.
     pub warnings: Vec<String>,
+    /// By their index, the warnings that concern no exposure and no loss, each without its position.
+    pub harmless: std::collections::BTreeMap<usize, String>,
     /// Informational notes.
     pub notes: Vec<String>,
     /// Kind and name of the object in each text, if the texts were converted from a Compose file.

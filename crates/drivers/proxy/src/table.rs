@@ -233,10 +233,10 @@ impl Table {
     }
 
     /// Returns this table's version of the route of a request, unless the request, which was
-    /// authorized for `route`, may not use it.
+    /// authorized for `route`, may not use it. Another object may have it by now, as after a rename.
     pub(crate) fn successor(&self, route: &Entry, host: &str, path: &str) -> Option<Arc<Entry>> {
         let is_authorized = |it: &Entry| {
-            (&it.host, &it.prefix, &it.object) == (&route.host, &route.prefix, &route.object)
+            (&it.host, &it.prefix) == (&route.host, &route.prefix)
                 && it.credentials == route.credentials
                 && (it.allow.is_none() || it.allow == route.allow)
                 && (it.auth_server.is_none() || it.auth_server == route.auth_server)

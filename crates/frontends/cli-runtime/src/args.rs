@@ -27,6 +27,7 @@ mod reach;
 mod rollout;
 mod target;
 mod top;
+mod up;
 mod user;
 mod var;
 mod volume;
@@ -65,6 +66,7 @@ pub use reach::*;
 pub use rollout::*;
 pub use target::*;
 pub use top::*;
+pub use up::*;
 pub use user::*;
 pub use var::*;
 pub use volume::*;
@@ -77,7 +79,7 @@ use crate::complete;
     name = "smrctl",
     version,
     arg_required_else_help = true,
-    after_help = "Start with `smrctl machine add`, `smrctl apply FILE --wait` and `smrctl status`."
+    after_help = "Start with `smrctl machine add`, `smrctl up` and `smrctl status`."
 )]
 pub struct Smrctl {
     #[command(flatten)]
@@ -100,10 +102,11 @@ pub enum SmrctlCommand {
         #[arg(allow_hyphen_values = true, hide = true)]
         rest: Vec<String>,
     },
-    /// Stop one replica or all replicas of an object; they stay stopped until `start`, even across
-    /// applies
+    /// Stop a project, a service or a replica until `start`, even across releases
+    #[command(mut_arg("replica", project_by_default))]
     Stop(ReplicaStopArgs),
     /// Start replicas that were stopped with `stop`
+    #[command(mut_arg("replica", project_by_default))]
     Start(ReplicaStartArgs),
     /// Upgrade all nodes to a new binary, one at a time
     Upgrade(ClusterUpgradeArgs),

@@ -210,6 +210,14 @@ pub enum Error {
         /// Replica, state and reason, one line each.
         failed: Vec<String>,
     },
+    /// The release of a Compose project has failed.
+    #[error("{message}")]
+    ReleaseFailed {
+        /// Which release, and what serves instead.
+        message: String,
+        /// The next step.
+        hint: String,
+    },
     /// A release has failed after its predecessor had stopped.
     #[error("the release of `{service}` has failed, and nothing serves in its place")]
     ServiceDown {
@@ -547,7 +555,7 @@ impl Error {
                     format!("fix it and run `smrctl apply {}`", path.display())
                 }));
             }
-            Self::Usage { hint, .. } => hint,
+            Self::Usage { hint, .. } | Self::ReleaseFailed { hint, .. } => hint,
             Self::CertificatesFailed { .. } => {
                 "the objects were applied; fix the cause, then `smrctl cert renew HOST` retries at once"
             }

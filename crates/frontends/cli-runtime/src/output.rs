@@ -43,3 +43,11 @@ pub fn write_stderr(text: &str) {
     let mut err = std::io::stderr().lock();
     let _ = err.write_all(printer::escape_controls(text).as_bytes()).and_then(|()| err.flush());
 }
+
+/// Wraps a line between words if standard error is a terminal. Further lines get `indent` spaces.
+pub fn wrap_for_stderr(text: &str, indent: usize) -> String {
+    match rustix::termios::tcgetwinsize(std::io::stderr()) {
+        Ok(size) if size.ws_col > 0 => printer::fill(text, indent, size.ws_col.into()),
+        _ => text.to_owned(),
+    }
+}

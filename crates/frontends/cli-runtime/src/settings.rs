@@ -6,7 +6,7 @@ use std::{
     io::IsTerminal as _,
     path::{Path, PathBuf},
     str::FromStr,
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, Once, PoisonError},
     thread::{self, ThreadId},
     time::Duration,
 };
@@ -120,16 +120,29 @@ impl Settings {
             Some((_, client)) => client,
             None => {
                 let printer = self.printer;
-                Client::with_failover(
+                let client = Client::with_failover(
                     &context,
                     self.contexts.other_nodes(&context),
                     move |own, other| {
                         printer.note(format_args!("note: {own} is not responding; using {other}"));
                     },
-                )?
+                )?;
+                let (contexts, name) = (self.contexts.clone(), context.name().to_owned());
+                client.with_change_hook(move || {
+                    if contexts.list().is_ok_and(|all| all.len() > 1) {
+                        note_context(printer, &name);
+                    }
+                })
             }
         };
         Ok(shared.insert((key, client)).1.with_stale_reads(self.stale))
+    }
+
+    /// Names the cluster before a question. With several contexts, every change does so by itself.
+    pub fn name_context(&self) {
+        if let Ok(context) = self.context() {
+            note_context(self.printer, context.name());
+        }
     }
 
     /// Returns the URL of the context's node, or of another one if that is down. It blocks.
@@ -185,6 +198,12 @@ impl Settings {
         let hostname = host_name(hostname.trim(), own.as_deref());
         smr_config::Host { hostname: hostname.to_owned(), home: self.home.clone() }
     }
+}
+
+/// Names the context, once in a command.
+fn note_context(printer: Printer, name: &str) {
+    static NOTED: Once = Once::new();
+    NOTED.call_once(|| printer.note(format_args!("context: {name}")));
 }
 
 /// Returns the host name. A container's default host name is its id, which changes whenever it is

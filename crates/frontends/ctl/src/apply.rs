@@ -1,6 +1,7 @@
 //! `apply` and `diff`.
 
 mod losses;
+mod report;
 mod take_over;
 mod wait;
 
@@ -8,9 +9,9 @@ use std::{collections::BTreeSet, io::IsTerminal as _, path::Path};
 
 use serde_json::Value;
 use smr_cli_runtime::{
-    args::{ApplyArgs, DiffArgs, Output, SourceArgs},
+    args::{ApplyArgs, DiffArgs, SourceArgs},
     error::{Error, exit},
-    settings::{Persona, Settings},
+    settings::Settings,
 };
 use smr_client::Client;
 use smr_model::{Feature, Kind, MASK, ObjectKey, PortMapping, ReplicaKey};
@@ -28,7 +29,8 @@ use crate::{
 /// Runs `apply`.
 pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     let built_services = args.build.as_deref().or(args.builds_from.as_ref().map(|_| &[][..]));
-    let input = ApplyInput::read(settings, &args.source, built_services).await?;
+    let repeats_warnings = args.verbose || args.dry_run;
+    let input = ApplyInput::read(settings, &args.source, built_services, repeats_warnings).await?;
     let client = settings.client()?;
     let mut query = ApplyQuery {
         dry_run: args.dry_run,
@@ -64,7 +66,8 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         std::io::stdin().is_terminal() && smr_cli_runtime::settings::stderr_is_terminal();
     let asks = is_terminal && !args.yes;
     // A mistake in the file should not take a whole build, upload or backup to show.
-    let is_slow = args.build.is_some() || args.backup || !large_images.is_empty();
+    let is_slow =
+        (args.build.is_some() && !builds.is_empty()) || args.backup || !large_images.is_empty();
     if (is_slow || asks) && !args.dry_run {
         let planned = preview(&client, &input, &query).await?;
         if asks {
@@ -75,13 +78,13 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     if let Some(project) = &args.builds_from {
         let promoted = image::build::promote(&client, project, &builds).await?;
         query.builds = serde_json::json!(promoted).to_string();
-    } else if args.build.is_some() && builds.is_empty() {
-        settings.printer.note("note: no service has `build`, so nothing is built");
-    } else if args.build.is_some() && args.dry_run {
+    } else if args.build.is_none() || builds.is_empty() {
+        // `up` asks for a build whether or not the project has one.
+    } else if args.dry_run {
         settings
             .printer
             .note("note: a dry run builds nothing, so changes to the source are not shown");
-    } else if args.build.is_some() {
+    } else {
         query.builds =
             serde_json::json!(image::build::ship(settings, &client, builds).await?).to_string();
     }
@@ -93,12 +96,14 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         query.backup = back_up(settings, &client, &input.body).await?;
     }
 
+    let is_confirmed = !query.confirmed.is_empty();
     let response = send_confirmed(settings, &client, &input, query).await?;
-    report_orphans(settings, &input, &response, &args);
-    print_results(settings, &input, &response, &args)?;
+    report::print_results(settings, &input.body, &response, &args)?;
+    report::print_warnings(settings, &input.body, &response, is_confirmed);
+    report::print_orphans(settings, &input.body, &response);
 
     if args.waiting.wait && !args.dry_run {
-        wait::run(settings, &client, &input.body, &response, &args.waiting).await?;
+        wait::run(settings, &client, &input.body, &response, &args).await?;
     }
     if !args.dry_run && response.results.iter().any(|it| it.action != ApplyAction::Unchanged) {
         for release in &response.releases {
@@ -121,101 +126,6 @@ async fn back_up(settings: &Settings, client: &Client, body: &Body) -> Result<St
     name.inspect_err(|_| settings.printer.note("note: nothing is released without the backup"))
 }
 
-fn print_results(
-    settings: &Settings,
-    input: &ApplyInput,
-    response: &ApplyResponse,
-    args: &ApplyArgs,
-) -> Result<(), Error> {
-    let printer = settings.printer;
-    match args.output.output {
-        Output::Json => printer.json(response)?,
-        Output::Yaml => printer.yaml(response)?,
-        Output::Name => {
-            for result in &response.results {
-                printer.line(&result.key)?;
-            }
-        }
-        Output::Wide => {
-            for result in &response.results {
-                printer.line(format_args!("{}: {}", result.key, action_label(result.action)))?;
-            }
-        }
-        Output::Table => {
-            for result in &response.results {
-                if !args.dry_run {
-                    printer.note(format_args!("{}: {}", result.key, action_label(result.action)));
-                }
-                if input.body.is_project && !args.dry_run {
-                    continue;
-                }
-                printer.line(match (args.dry_run, settings.persona) {
-                    (true, _) => {
-                        format!("{}: would be {}", result.key, action_label(result.action))
-                    }
-                    (false, Persona::Smr) => format!("object applied: {}", result.key.kind),
-                    (false, _) => format!("object proposed for apply: {}", result.key.kind),
-                })?;
-            }
-
-            for follower in response.followers.iter().filter(|it| !it.changes.is_empty()) {
-                let would = if args.dry_run { "would roll" } else { "rolls" };
-                let names = follower.changes.iter().map(|change| change.path.as_str());
-                let names = names.collect::<Vec<_>>().join(", ");
-                printer.note(format_args!("{}: {would} {names} out", follower.key));
-            }
-            for release in response.releases.iter().filter(|_| args.dry_run) {
-                crate::releases::print_order(printer, release);
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Says what happens to the objects that were deleted from a Compose project since its last apply.
-fn report_orphans(
-    settings: &Settings,
-    input: &ApplyInput,
-    response: &ApplyResponse,
-    args: &ApplyArgs,
-) {
-    let printer = settings.printer;
-    let pending: Vec<&ObjectKey> = response.releases.iter().flat_map(|it| &it.orphans).collect();
-
-    for key in &response.removed {
-        let verb = if args.dry_run { "would be removed" } else { "removed" };
-        printer.note(format_args!("{key}: {verb} because it is no longer in the project"));
-    }
-    for key in &pending {
-        let verb = if args.dry_run { "would be" } else { "is" };
-        printer.note(format_args!(
-            "{key}: no longer in the project, and {verb} removed once the release is ready"
-        ));
-    }
-
-    // Services of inactive profiles are still in the file, so they are not orphans.
-    let inactive = input.body.project.as_deref().unwrap_or_default();
-    let is_inactive =
-        |key: &&ObjectKey| key.kind == Kind::Containers && inactive.contains(&key.name);
-    for key in response.left.iter().filter(is_inactive) {
-        printer.note(format_args!(
-            "note: `{key}` stays although its profile is not active; `smrctl remove {}` removes it",
-            key.short()
-        ));
-    }
-
-    let is_left = |key: &&ObjectKey| {
-        !is_inactive(key) && !pending.contains(key) && !response.removed.contains(key)
-    };
-    let left: Vec<ObjectKey> = response.left.iter().filter(is_left).cloned().collect();
-
-    for key in left.iter().filter(|key| key.kind == Kind::Containers) {
-        printer.note(format_args!(
-            "warning: `{key}` is no longer in the project but is still running; use `--remove-orphans` to remove it"
-        ));
-    }
-}
-
 /// Returns the Git commit that a project's directory has checked out, or nothing.
 fn git_commit(source: &str) -> String {
     let path = Path::new(source);
@@ -230,6 +140,7 @@ pub(crate) async fn print_replica_warnings(
     settings: &Settings,
     client: &Client,
     changed: BTreeSet<&ObjectKey>,
+    releases: &[smr_wire::AppliedRelease],
 ) -> Result<(), Error> {
     if changed.iter().all(|key| key.kind != Kind::Containers) {
         return Ok(());
@@ -255,7 +166,9 @@ pub(crate) async fn print_replica_warnings(
     }
 
     for warning in warnings {
-        settings.printer.note(format_args!("warning: {warning}"));
+        settings
+            .printer
+            .note(format_args!("warning: {}", crate::release_plan::reword(&warning, releases)));
     }
     Ok(())
 }
@@ -318,8 +231,13 @@ pub(crate) async fn published_addresses(
     Ok(lines)
 }
 
-/// Formats a replica's published ports. TCP ports are shown as HTTP URLs, the most common case.
+/// Formats a replica's published ports. TCP ports are shown as HTTP URLs, the most common case, except
+/// those of SSH, mail, DNS, message brokers and databases.
 fn addresses(name: &str, node: &str, ports: &[PortMapping]) -> Vec<String> {
+    const OTHER_PROTOCOLS: [&str; 15] = [
+        "22", "25", "53", "143", "465", "587", "993", "1883", "2222", "3306", "5432", "5672",
+        "6379", "8883", "27017",
+    ];
     let published = ports.iter().filter(|port| !port.host.is_empty());
     let address = |port: &PortMapping| {
         let (address, host) = port.host.rsplit_once(':').unwrap_or(("", &port.host));
@@ -329,6 +247,9 @@ fn addresses(name: &str, node: &str, ports: &[PortMapping]) -> Vec<String> {
             Some((_, protocol)) if protocol != "tcp" => {
                 format!("{name}: {machine}:{host}/{protocol}")
             }
+            _ if OTHER_PROTOCOLS.contains(&port.container.trim_end_matches("/tcp")) => {
+                format!("{name}: {machine}:{host}")
+            }
             _ => format!("{name}: http://{machine}:{host}"),
         }
     };
@@ -337,10 +258,11 @@ fn addresses(name: &str, node: &str, ports: &[PortMapping]) -> Vec<String> {
 
 /// Runs `diff`, which shows field by field what an apply would change.
 pub(crate) async fn diff(settings: &Settings, args: DiffArgs) -> Outcome {
-    let input = ApplyInput::read(settings, &args.source, None).await?;
+    let input = ApplyInput::read(settings, &args.source, None, true).await?;
     let query = ApplyQuery { dry_run: true, ..ApplyQuery::default() };
     let client = settings.client()?;
-    let response = send(settings, &client, &input, query).await?;
+    let response = request(&client, &input, query).await?;
+    report::print_warnings(settings, &input.body, &response, false);
     let mut text = diff_text(&response, args.reveal || settings.printer.is_terminal());
     text.push_str(&crate::volume::files::conflict_lines(&client, &response).await?);
     settings.printer.text(&text)?;
@@ -364,13 +286,14 @@ impl ApplyInput {
         settings: &Settings,
         args: &SourceArgs,
         build: Option<&[String]>,
+        repeats_warnings: bool,
     ) -> Result<Self, Error> {
         let selection = match build {
             None => BuildSelection::None,
             Some([]) => BuildSelection::All,
             Some(names) => BuildSelection::Named(names.to_vec()),
         };
-        let input = Self::read_with(settings, args, selection).await?;
+        let input = Self::read_with(settings, args, selection, repeats_warnings).await?;
 
         let plans = input.body.builds();
         let is_unknown = |name: &&String| plans.iter().all(|plan| plan.name != **name);
@@ -387,6 +310,7 @@ impl ApplyInput {
         settings: &Settings,
         args: &SourceArgs,
         selection: BuildSelection,
+        repeats_warnings: bool,
     ) -> Result<Self, Error> {
         let builds = selection != BuildSelection::None;
         let is_remote =
@@ -399,6 +323,9 @@ impl ApplyInput {
         }
         let mut options = ReadOptions::for_cluster(settings, &args.variables)?;
         options.compose.builds = selection;
+        let dir = settings.home.join(".smrctl").join("warnings");
+        options.known_warnings =
+            settings.context().ok().filter(|_| !repeats_warnings).map(|it| dir.join(it.name()));
         if builds {
             options.refuse_empty_project()?;
         }
@@ -433,7 +360,7 @@ async fn send_confirmed(
     mut query: ApplyQuery,
 ) -> Result<ApplyResponse, Error> {
     loop {
-        let error = match send(settings, client, input, query.clone()).await {
+        let error = match request(client, input, query.clone()).await {
             Err(error) if !query.confirmed.is_empty() && losses::is_conflict(&error) => error,
             sent => return sent,
         };
@@ -456,24 +383,6 @@ async fn preview(
     let confirmed = String::new();
     request(client, input, ApplyQuery { dry_run: true, settle: false, confirmed, ..query.clone() })
         .await
-}
-
-/// Sends a request, and prints its warnings and the losses that the user has not seen yet.
-async fn send(
-    settings: &Settings,
-    client: &Client,
-    input: &ApplyInput,
-    query: ApplyQuery,
-) -> Result<ApplyResponse, Error> {
-    let is_confirmed = !query.confirmed.is_empty();
-    let response = request(client, input, query).await?;
-    for warning in &response.warnings {
-        settings.printer.note(format_args!("warning: {}", input.body.localize_warning(warning)));
-    }
-    if !is_confirmed {
-        losses::print(settings, &response);
-    }
-    Ok(response)
 }
 
 impl ApplyInput {
@@ -517,14 +426,6 @@ async fn request(
         client.apply_packs(&query, &PackApply { packs, set, documents: body.text.clone() }).await
     };
     response.map_err(|error| input.localize(error))
-}
-
-fn action_label(action: ApplyAction) -> &'static str {
-    match action {
-        ApplyAction::Created => "created",
-        ApplyAction::Updated => "changed",
-        ApplyAction::Unchanged => "unchanged",
-    }
 }
 
 /// Formats the changed objects, each followed by its changed fields.
@@ -604,6 +505,7 @@ mod tests {
             addresses("web", "node-2", &ports),
             ["web: http://node-2:8080", "web: node-2:53/udp", "web: http://127.0.0.1:81"]
         );
+        assert_eq!(addresses("git", "node-2", &[port("22", "2222")]), ["git: node-2:2222"]);
     }
 
     #[test]

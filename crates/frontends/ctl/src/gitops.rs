@@ -278,7 +278,7 @@ async fn wait_for_sync(
             wait_until_synced(client, &stored, timeout.saturating_sub(started.elapsed())).await;
         files.map_err(|err| waiting::with_total_timeout(err, timeout))?;
 
-        crate::apply::print_replica_warnings(settings, client, after.keys().collect()).await?;
+        crate::apply::print_replica_warnings(settings, client, after.keys().collect(), &[]).await?;
         let mut routes = client.routes().await?.items;
         routes.retain(|it| after.contains_key(&it.object));
         crate::routes::require_auth_servers(&routes)?;

@@ -19,7 +19,7 @@ use smr_cli_runtime::{
     args::{ImageCommand, ImageNames, ImagePushArgs, Output},
     error::Error,
     output::{Table, age},
-    settings::{Settings, stderr_is_terminal},
+    settings::Settings,
 };
 use smr_client::Client;
 use smr_engine::{DockerEngine, ImageContent, ImageStore as _, Owner, PresentLayers};
@@ -158,22 +158,20 @@ async fn send(
             Err(error) => stream::iter([Err(io::Error::other(error.full_message()))]).boxed(),
         };
     let mut sending = std::pin::pin!(client.push_image(query, archive));
-    let is_terminal = stderr_is_terminal();
-    let interval = if is_terminal { PROGRESS_INTERVAL } else { LOGGED_PROGRESS_INTERVAL };
+    let mut screen = crate::screen::Screen::new(settings.printer);
+    let interval = if screen.redraws { PROGRESS_INTERVAL } else { LOGGED_PROGRESS_INTERVAL };
     let mut ticker = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
     let progress = || format!("{name}: {} sent", megabytes(sent.load(Relaxed)));
     loop {
         tokio::select! {
             done = &mut sending => {
-                if is_terminal {
-                    settings.printer.error_bytes(b"\r\x1b[K");
-                }
+                screen.clear();
                 return done.inspect(|_| settings.printer.note(progress()));
             }
-            _ = ticker.tick() => {
-                let line = if is_terminal { format!("\r\x1b[K{}", progress()) } else { progress() + "\n" };
-                settings.printer.error_bytes(line.as_bytes());
-            }
+            _ = ticker.tick() => match screen.redraws {
+                true => screen.draw(&[progress()]),
+                false => screen.note(&progress()),
+            },
         }
     }
 }

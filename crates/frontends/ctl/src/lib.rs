@@ -45,12 +45,14 @@ mod projects;
 mod ps;
 mod question;
 mod registry;
+mod release_plan;
 mod releases;
 mod remove;
 mod replica;
 mod rollback;
 mod rollout;
 mod routes;
+mod screen;
 mod selection;
 mod source;
 pub mod status;
@@ -58,6 +60,7 @@ pub mod take_over;
 mod template;
 mod token;
 mod top;
+mod up;
 pub mod upgrade;
 pub mod user;
 mod var;
@@ -68,7 +71,7 @@ mod waiting;
 
 use futures_util::future::Either;
 use smr_cli_runtime::{
-    args::{ClientCommand, ContainersCommand, GetTarget},
+    args::{ClientCommand, ContainersCommand, GetTarget, SourceArgs},
     complete,
     error::Error,
     outcome::{DONE, Outcome, block_on, with_progress_note},
@@ -79,8 +82,12 @@ use smr_model::{Kind, ObjectKey, ObjectRef};
 use smr_wire::GitopsAction;
 
 /// Runs a client command.
-pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
+pub fn client(settings: &Settings, mut command: ClientCommand) -> Outcome {
+    sources_of(&mut command).map(SourceArgs::or_project).transpose()?;
+
     match command {
+        ClientCommand::Up(args) => block_on(up::up(settings, *args)),
+        ClientCommand::Down(args) => block_on(up::down(settings, args)),
         ClientCommand::Context(args) => context::run(settings, args),
         ClientCommand::Env(args) => env::run(settings, &args),
         ClientCommand::Explain(args) if args.path.contains('/') => {
@@ -177,6 +184,20 @@ pub fn client(settings: &Settings, command: ClientCommand) -> Outcome {
         ClientCommand::Dashboard(args) => block_on(dashboard::run(settings, args)),
         ClientCommand::Health(output) => block_on(version::health(settings, output.output)),
         ClientCommand::Version(args) => block_on(version::run(settings, args)),
+    }
+}
+
+/// Returns the sources of a command that reads files.
+fn sources_of(command: &mut ClientCommand) -> Option<&mut SourceArgs> {
+    match command {
+        ClientCommand::Up(args) => Some(&mut args.apply.source),
+        ClientCommand::Down(args) => Some(&mut args.source),
+        ClientCommand::Apply(args) => Some(&mut args.source),
+        ClientCommand::Diff(args) => Some(&mut args.source),
+        ClientCommand::Plan(args) => Some(&mut args.source),
+        ClientCommand::Template(args) => Some(&mut args.source),
+        ClientCommand::Convert(args) => Some(&mut args.source),
+        _ => None,
     }
 }
 

@@ -183,7 +183,11 @@ async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs
 
 /// Changes the number of replicas in the stored definition.
 pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
-    let key = rollout::containers_key(settings, &args.object).await?;
+    let Some(replicas) = args.replicas.xor(args.service.1) else {
+        let hint = "write `smrctl scale shop/web 3`, or `smrctl scale web=3`";
+        return Err(Error::usage("`scale` needs one number of replicas", hint));
+    };
+    let key = rollout::containers_key(settings, &args.service.0).await?;
     let client = settings.client()?;
     let definition = client.object(&key, false).await?.definition;
     if definition.pointer("/spec/placement/strategy").is_some_and(|it| it == "global") {
@@ -192,8 +196,8 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
             format!("`smrctl stop {key}` stops all of them"),
         ));
     }
-    let response = client.patch(&key, &json!({"spec": {"replicas": args.replicas}})).await?;
-    settings.printer.line(format_args!("{key}: {}", count(args.replicas as usize, "replica")))?;
+    let response = client.patch(&key, &json!({"spec": {"replicas": replicas}})).await?;
+    settings.printer.line(format_args!("{key}: {}", count(replicas as usize, "replica")))?;
     let next = if definition.pointer("/meta/owner").is_some() { "sync" } else { "apply" };
     settings.printer.note(format_args!(
         "note: the next {next} resets the replica count to the value in the file"

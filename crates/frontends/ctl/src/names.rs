@@ -67,6 +67,44 @@ pub(crate) fn check_kind(replicas: &[ReplicaStatus], resource: &ObjectRef) -> Re
     }
 }
 
+/// Returns what a single word means in a project's directory: a service or a replica of that project.
+/// The name of a project keeps its meaning. The caller has found no object or container with that name.
+pub(crate) fn in_own_project(
+    settings: &Settings,
+    replicas: &[ReplicaStatus],
+    resource: &ObjectRef,
+) -> Option<ObjectRef> {
+    let is_word =
+        resource.is_kind_implied && resource.group.is_none() && settings.only_group.is_none();
+    let word = resource.name.as_ref().filter(|_| is_word)?;
+    // `docker compose` begins the names of its containers with their project.
+    let is_project = |it: &ReplicaStatus| {
+        it.key.group == smr_model::project_group(word)
+            || it.docker_name.strip_prefix(word).is_some_and(|rest| rest.starts_with('-'))
+    };
+    if replicas.iter().any(is_project) {
+        return None;
+    }
+
+    let group = smr_cli_runtime::args::expand_dot(".").ok().filter(|group| group != word)?;
+    Some(ObjectRef { group: Some(group), ..resource.clone() })
+}
+
+/// Returns `PROJECT/SERVICE` if an argument is a service of this directory's project, or else the argument.
+pub(crate) async fn qualify(settings: &Settings, text: &str) -> Result<String, Error> {
+    let own = smr_cli_runtime::args::expand_dot(".").ok().filter(|group| group != text);
+    if own.is_none() || text.contains('/') {
+        return Ok(text.to_owned());
+    }
+
+    let replicas = settings.client()?.replicas(&ReplicaQuery::default()).await?.items;
+    let service = in_own_project(settings, &replicas, &smr_cli_runtime::args::implied(text));
+    let group = service.and_then(|it| it.group);
+    let exists =
+        |group: &String| replicas.iter().any(|it| it.key.group == *group && it.key.name == text);
+    Ok(group.filter(exists).map_or_else(|| text.to_owned(), |group| format!("{group}/{text}")))
+}
+
 /// Replaces a Docker name with the key of its object. Any other argument is returned as it is, and so
 /// is one that also names an object.
 pub(crate) async fn resolve(settings: &Settings, resource: &ObjectRef) -> Result<ObjectRef, Error> {
@@ -81,6 +119,11 @@ pub(crate) async fn resolve(settings: &Settings, resource: &ObjectRef) -> Result
     let replicas = client.replicas(&query).await?.items;
     let found = matching(&replicas, resource);
     let Some(first) = found.first() else {
+        if let Some(own) = in_own_project(settings, &replicas, resource)
+            && client.object(&object_key(settings, &own)?, false).await.is_ok()
+        {
+            return Ok(own);
+        }
         return check_kind(&replicas, resource).map(|()| resource.clone());
     };
     if found.iter().any(|it| it.object() != first.object()) {

@@ -7,7 +7,7 @@ use smr_cli_runtime::{
     settings::{Settings, stderr_is_terminal},
 };
 
-/// Asks on a terminal, unless `--yes` was given.
+/// Names the cluster and asks on a terminal, unless `--yes` was given.
 pub(crate) fn confirm(
     settings: &Settings,
     is_confirmed: bool,
@@ -16,5 +16,6 @@ pub(crate) fn confirm(
     if is_confirmed || !std::io::stdin().is_terminal() || !stderr_is_terminal() {
         return Ok(());
     }
+    settings.name_context();
     smr_cli_runtime::prompt::confirm(settings.printer, question)
 }

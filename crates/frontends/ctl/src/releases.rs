@@ -9,7 +9,7 @@ use smr_cli_runtime::{
     output::{Printer, Table, age},
     settings::Settings,
 };
-use smr_model::{Kind, ObjectKey, ObjectRef, ProjectRelease};
+use smr_model::{Kind, ObjectKey, ObjectRef, ProjectRelease, vocabulary};
 use smr_wire::{AppliedRelease, Code, ProjectView};
 
 use crate::{DONE, Outcome, wait_state::ReadinessWait, waiting};
@@ -45,22 +45,25 @@ pub(crate) async fn named_project(
 
 /// Says in which order a planned release would start its services.
 pub(crate) fn print_order(printer: Printer, release: &AppliedRelease) {
-    let key = |name: &String| ObjectKey::new(Kind::Containers, &release.group, name);
+    let label = |name: &String| match release.steps.contains(name) {
+        true => format!("the {}", vocabulary::step(name)),
+        false => name.clone(),
+    };
 
     for (name, awaited) in &release.waits {
-        let awaited: Vec<&str> = awaited.iter().map(String::as_str).collect();
-        printer.note(format_args!("{}: would start after {}", key(name), awaited.join(", ")));
+        let awaited: Vec<String> = awaited.iter().map(label).collect();
+        printer.note(format_args!("{} would start after {}", label(name), awaited.join(", ")));
     }
     for (name, orphans) in &release.stops {
         for orphan in orphans {
-            printer.note(format_args!("{orphan}: would stop just before {name} starts"));
+            printer.note(format_args!("{} would stop just before {name} starts", orphan.name));
         }
     }
 }
 
 /// Runs `rollout history PROJECT`.
 pub(crate) fn history(settings: &Settings, project: &ProjectView, output: Output) -> Outcome {
-    print(settings, &project.releases, output)
+    print(settings, project, output)
 }
 
 /// Runs `rollout status PROJECT`.
@@ -75,7 +78,7 @@ pub(crate) async fn status(
     }
 
     project.releases.truncate(1);
-    print(settings, &project.releases, args.output.output)
+    print(settings, &project, args.output.output)
 }
 
 async fn wait(settings: &Settings, project: &ProjectView, limit: Duration) -> Result<(), Error> {
@@ -89,28 +92,35 @@ async fn wait(settings: &Settings, project: &ProjectView, limit: Duration) -> Re
 
     let wait = ReadinessWait::new(services.clone())
         .monitoring(&changed, None)
-        .of_releases(vec![applied], true);
+        .of_releases(vec![applied], true)
+        .in_project_words();
     waiting::ready(settings, &settings.client()?, wait, &services, limit).await
 }
 
-fn print(settings: &Settings, releases: &[ProjectRelease], output: Output) -> Outcome {
-    let printer = settings.printer;
+fn print(settings: &Settings, project: &ProjectView, output: Output) -> Outcome {
+    let (printer, ProjectView { group, releases, .. }) = (settings.printer, project);
     match output {
         Output::Json => printer.json(&releases)?,
         Output::Yaml => printer.yaml(&releases)?,
         Output::Name => printer.lines(releases.iter().map(|release| release.number))?,
-        Output::Table | Output::Wide => printer.table(&table(releases, Timestamp::now()))?,
+        Output::Table | Output::Wide => printer.table(&table(group, releases, Timestamp::now()))?,
     }
     Ok(DONE)
 }
 
-fn table(releases: &[ProjectRelease], now: Timestamp) -> Table {
+fn table(group: &str, releases: &[ProjectRelease], now: Timestamp) -> Table {
     let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
     let mut table = Table::new(["RELEASE", "AGE", "BY", "COMMIT", "CHANGED", "STATUS", "DETAILS"]);
 
     for release in releases {
         let changed: Vec<&str> =
             release.changed.difference(&release.steps).map(String::as_str).collect();
+        let details = match release.restores {
+            _ if !release.status.message.is_empty() => release.status.message.clone(),
+            Some(0) => "rollback".to_owned(),
+            Some(number) => format!("rollback to {number}"),
+            None => String::new(),
+        };
         table.plain_row([
             release.number.to_string(),
             age(release.time, now),
@@ -118,7 +128,7 @@ fn table(releases: &[ProjectRelease], now: Timestamp) -> Table {
             or_dash(release.commit.chars().take(7).collect()),
             or_dash(changed.join(",")),
             release.status.state.as_str().to_owned(),
-            or_dash(release.status.message.clone()),
+            or_dash(crate::release_plan::reword(&details, &[AppliedRelease::new(group, release)])),
         ]);
     }
     table

@@ -3,7 +3,7 @@
 mod applications;
 
 use smr_cli_runtime::{
-    args::RemoveArgs,
+    args::{DownArgs, RemoveArgs},
     error::Error,
     settings::{Persona, Settings},
 };
@@ -61,6 +61,14 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         }
         return applications::release(settings, &applications).await;
     }
+    let volumes = keys.iter().chain(&defined_keys).filter(|key| key.kind == Kind::Volume);
+    let named = keys.iter().filter(|key| key.kind == Kind::Volume).count();
+    if args.volumes || named > 0 {
+        let volumes: Vec<_> = volumes.map(ObjectKey::short).collect();
+        let what =
+            if volumes.is_empty() || !projects.is_empty() { &args.sources } else { &volumes };
+        confirm_deletion(settings, args.yes, what)?;
+    }
     if !args.yes {
         applications::confirm_removal(settings, &applications).await?;
     }
@@ -103,6 +111,75 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     Ok(DONE)
 }
 
+/// Runs `down`: removes all objects of the project that these files belong to.
+pub(crate) async fn remove_own_project(settings: &Settings, args: &DownArgs) -> Outcome {
+    let mut options = ReadOptions::for_cluster(settings, &args.source.variables)?;
+    (options.compose.is_removal, options.is_quiet) = (true, true);
+    options.refuse_empty_project()?;
+    let body = source::read_all(&args.source.sources, &options).await?;
+    let name = body.projects();
+    if name.contains(',') {
+        return Err(Error::usage(
+            "the files belong to several projects",
+            "take them down one by one",
+        ));
+    }
+
+    let (client, cluster) = (settings.client()?, settings.context()?.name().to_owned());
+    let Some(project) = crate::releases::find_project(settings, &name).await? else {
+        settings.printer.note(format_args!("{name} on {cluster}: nothing to remove"));
+        return Ok(DONE);
+    };
+    if args.volumes {
+        confirm_deletion(settings, args.yes, std::slice::from_ref(&name))?;
+    }
+
+    // The cluster knows by the files whether another application has this directory's name.
+    crate::features::require_feature(&client, Feature::SafeDefaults, "down").await?;
+    let query = DeleteQuery {
+        source: Some(body.source.clone()),
+        projects: name.clone(),
+        whole_project: true,
+        volumes: args.volumes,
+        ..DeleteQuery::default()
+    };
+    let removed = client.remove(&query, body.text.clone()).await;
+    let responses = [removed.map_err(|error| localize(&body, error))?];
+
+    let limit = args.timeout.0;
+    waiting::removed(settings, &client, &responses, Vec::new(), limit, waiting::DownNodes::Skip)
+        .await?;
+    let has_volumes = project.objects.iter().any(|key| key.kind == Kind::Volume);
+    let data = match (args.volumes, has_volumes) {
+        (true, _) => " with its data",
+        (false, true) => "; its data stays until `smrctl down --volumes`",
+        (false, false) => "",
+    };
+    settings.printer.note(format_args!("{name} on {cluster}: removed{data}"));
+    for warning in responses.iter().flat_map(|it| &it.warnings) {
+        let message = smr_model::vocabulary::shorten_keys(&warning.message, &project.group);
+        settings.printer.note(format_args!("warning: {message}"));
+    }
+    Ok(DONE)
+}
+
+fn confirm_deletion(
+    settings: &Settings,
+    is_confirmed: bool,
+    names: &[String],
+) -> Result<(), Error> {
+    let question = format!("Delete the data of `{}` for good?", names.join("`, `"));
+    crate::question::confirm(settings, is_confirmed, &question)
+}
+
+/// Gives an error the positions in the user's files.
+fn localize(body: &Body, error: smr_client::Error) -> Error {
+    match error {
+        smr_client::Error::Api(error) => Error::from(body.localize(*error)),
+        error => error.into(),
+    }
+}
+
 async fn remove_definitions(
     settings: &Settings,
     client: &Client,
@@ -120,10 +197,8 @@ async fn remove_definitions(
         projects: body.projects(),
         ..options.clone()
     };
-    let response = client.remove(&query, body.text.clone()).await.map_err(|err| match err {
-        smr_client::Error::Api(err) => Error::from(body.localize(*err)),
-        err => err.into(),
-    })?;
+    let response =
+        client.remove(&query, body.text.clone()).await.map_err(|it| localize(&body, it))?;
 
     for key in &response.deleted {
         settings.printer.line(match settings.persona {

@@ -107,7 +107,7 @@ fn service_without_project(replicas: &[ReplicaStatus], resource: &ObjectRef) -> 
     let names: Vec<_> = names.into_iter().take(5).collect();
 
     let error = ApiError::new(Code::NotFound, format!("no project or container is named `{word}`"));
-    let hint = format!("write {}, or `./{word}` in the project's directory", names.join(" or "));
+    let hint = format!("write {}, or change to the project's directory", names.join(" or "));
     (!names.is_empty()).then(|| error.hint(hint).into())
 }
 
@@ -123,6 +123,11 @@ pub(crate) fn select(
     let mut found = matching_replicas(&keys, &group, &name);
     if found.is_empty() {
         found = names::matching(replicas, resource);
+    }
+    if found.is_empty()
+        && let Some(own) = names::in_own_project(settings, replicas, resource)
+    {
+        return select(settings, replicas, &own);
     }
     Ok(found.into_iter().cloned().collect())
 }

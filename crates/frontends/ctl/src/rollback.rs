@@ -8,12 +8,16 @@ use smr_cli_runtime::{
     prompt,
     settings::Settings,
 };
+use smr_model::vocabulary;
 use smr_wire::{RollbackRequest, RollbackResponse};
 
 use super::{
     DONE, Outcome, apply::change_line, rollout::containers_key, waiting, with_progress_note,
 };
-use crate::wait_state::ReadinessWait;
+use crate::{
+    release_plan::{self, Plan},
+    wait_state::ReadinessWait,
+};
 
 pub(crate) async fn run(settings: &Settings, args: &RollbackArgs) -> Outcome {
     let (mut request, printer) = (request(settings, args).await?, settings.printer);
@@ -23,28 +27,36 @@ pub(crate) async fn run(settings: &Settings, args: &RollbackArgs) -> Outcome {
     if asks {
         let plan = client.roll_back(&RollbackRequest { dry_run: true, ..request.clone() }).await?;
         if !plan.results.is_empty() {
-            lines(&plan, "will be rolled back", reveals).for_each(|line| printer.note(line));
+            let planned = lines(settings, &plan, Tense::Planned, reveals)?;
+            printer.note(planned.join("\n"));
+            if plan.releases.is_empty() {
+                settings.name_context();
+            }
             prompt::confirm(printer, "Roll back?")?;
         }
         request.revision = Some(plan.revision);
     }
     let mut response =
         with_progress_note(settings, "rolling back", client.roll_back(&request)).await?;
-    for warning in &response.warnings {
-        printer.note(format_args!("note: {}", warning.message));
-    }
     match args.output.output {
         Output::Json => printer.json(&response)?,
         Output::Yaml => printer.yaml(&response)?,
         Output::Name => printer.lines(response.results.iter().map(|it| &it.key))?,
-        Output::Table | Output::Wide if args.dry_run => {
-            printer.lines(lines(&response, "would be rolled back", reveals))?
-        }
         Output::Table | Output::Wide => {
             // The user has just read the changes.
-            response.results.iter_mut().filter(|_| asks).for_each(|it| it.changes.clear());
-            printer.lines(lines(&response, "rolling back", reveals))?;
+            if asks {
+                response.results.iter_mut().for_each(|it| it.changes.clear());
+            }
+            let tense = if args.dry_run { Tense::DryRun } else { Tense::Begun };
+            let mut lines = lines(settings, &response, tense, reveals)?;
+            if asks && !response.releases.is_empty() {
+                lines.truncate(1);
+            }
+            printer.lines(lines)?;
         }
+    }
+    for warning in &response.warnings {
+        printer.note(format_args!("note: {}", reword(&warning.message, &response, &request)));
     }
     if args.waiting.wait && !args.dry_run {
         let changed: Vec<_> =
@@ -56,8 +68,10 @@ pub(crate) async fn run(settings: &Settings, args: &RollbackArgs) -> Outcome {
             wanted.push((key, 0));
         }
         let monitor = args.waiting.monitor.map(|it| it.0);
-        let wanted =
-            ReadinessWait::new(wanted).monitoring(changed.iter().map(|(key, _)| key), monitor);
+        let wanted = ReadinessWait::new(wanted)
+            .monitoring(changed.iter().map(|(key, _)| key), monitor)
+            .of_releases(response.releases, false)
+            .in_project_words();
         waiting::ready(settings, &client, wanted, &changed, args.waiting.timeout.0).await?;
     }
     Ok(DONE)
@@ -67,6 +81,7 @@ async fn request(settings: &Settings, args: &RollbackArgs) -> Result<RollbackReq
     let mut request =
         RollbackRequest { to: args.to, dry_run: args.dry_run, ..RollbackRequest::default() };
     for target in &args.targets {
+        let target = &crate::names::qualify(settings, target).await?;
         if !target.contains('/') {
             request.projects.push(smr_model::project_group(target));
             continue;
@@ -80,19 +95,45 @@ async fn request(settings: &Settings, args: &RollbackArgs) -> Result<RollbackReq
     Ok(request)
 }
 
-/// Formats each object with the changes of its rollback.
-fn lines<'a>(
-    response: &'a RollbackResponse,
-    verb: &'a str,
+/// A request that changes nothing makes no release, but still speaks of its projects.
+fn reword(message: &str, response: &RollbackResponse, request: &RollbackRequest) -> String {
+    let text = release_plan::reword(message, &response.releases);
+    request.projects.iter().fold(text, |text, group| vocabulary::shorten_keys(&text, group))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tense {
+    Planned,
+    DryRun,
+    Begun,
+}
+
+/// Formats the release of each project, and each other object with its changes.
+fn lines(
+    settings: &Settings,
+    response: &RollbackResponse,
+    tense: Tense,
     reveals: bool,
-) -> impl Iterator<Item = String> + 'a {
-    response.results.iter().flat_map(move |it| {
-        let title = format!(
+) -> Result<Vec<String>, Error> {
+    let (context, services) = (settings.context()?, &response.services[..]);
+    let (cluster, is_dry_run) = (context.name(), tense == Tense::DryRun);
+    let mut lines: Vec<String> = (response.releases.iter())
+        .flat_map(|release| Plan { cluster, release, services, objects: &[], is_dry_run }.lines())
+        .collect();
+
+    let verb = match tense {
+        Tense::Planned => "will be rolled back",
+        Tense::DryRun => "would be rolled back",
+        Tense::Begun => "rolling back",
+    };
+    for it in response.results.iter().filter(|it| services.iter().all(|own| own.key != it.key)) {
+        lines.push(format!(
             "{}: {verb} to generation {}, as generation {}",
             it.key, it.restores, it.generation
+        ));
+        lines.extend(
+            it.changes.iter().map(|change| format!("    {}", change_line(change, reveals))),
         );
-        std::iter::once(title).chain(
-            it.changes.iter().map(move |change| format!("    {}", change_line(change, reveals))),
-        )
-    })
+    }
+    Ok(lines)
 }

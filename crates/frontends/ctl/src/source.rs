@@ -3,9 +3,10 @@
 mod body;
 mod options;
 mod origin;
+mod quiet;
+mod repeated;
 
 use std::{
-    fmt::Display,
     fs,
     path::{Path, PathBuf},
     time::Duration,
@@ -14,8 +15,10 @@ use std::{
 pub(crate) use body::Body;
 pub(crate) use options::{ReadOptions, environment};
 pub(crate) use origin::git;
+pub(crate) use quiet::read_quietly;
 use smr_cli_runtime::{
     error::Error,
+    output::{wrap_for_stderr, write_stderr},
     temp_dir::{TempDir, private_temp_dir},
 };
 use smr_client::Download;
@@ -68,12 +71,12 @@ async fn read_by_kind(names: &[&str], options: &ReadOptions) -> Result<Source, E
     if path.is_dir() {
         let read =
             |it: &ComposeOptions| smr_pack::read_encrypted_dir(path, set, now, it, &no_decrypt);
-        return Ok(into_source(options.load(&options.compose, read).await?));
+        return Ok(into_source(options.load(&options.compose, read).await?, options));
     }
     if smr_pack::is_compose_file(path) {
         let paths: Vec<PathBuf> = names.iter().map(PathBuf::from).collect();
         let read = |it: &ComposeOptions| smr_pack::read_project(&paths, set, it, &no_decrypt);
-        return Ok(into_source(options.load(&options.compose, read).await?));
+        return Ok(into_source(options.load(&options.compose, read).await?, options));
     }
     if path.exists() {
         let piece = smr_pack::read_file(path)?;
@@ -141,7 +144,7 @@ pub(crate) fn group_by_project(names: &[String]) -> Vec<Vec<&str>> {
                 continue;
             }
             if smr_pack::is_compose_file(earlier[0]) && smr_pack::is_compose_file(path) {
-                smr_cli_runtime::output::write_stderr(&format!(
+                write_stderr(&format!(
                     "note: `{name}` and `{}` are treated as separate projects; to merge them, list both in \
                      `COMPOSE_FILE` and specify the directory\n",
                     group[0]
@@ -161,7 +164,7 @@ async fn from_text(piece: SourceText, options: &ReadOptions) -> Result<Source, E
             ..LoadedSources::default()
         }));
     }
-    Ok(into_source(project_text(piece, options).await?))
+    Ok(into_source(project_text(piece, options).await?, options))
 }
 
 /// Reads a standalone Compose file. For standard input, the current directory provides the project
@@ -177,15 +180,20 @@ async fn project_text(piece: SourceText, options: &ReadOptions) -> Result<Loaded
 }
 
 /// Prints the warnings and notes, and wraps the result in a `Source`.
-fn into_source(loaded: LoadedSources) -> Source {
-    print_notes(&loaded);
+fn into_source(mut loaded: LoadedSources, options: &ReadOptions) -> Source {
+    if let Some(dir) = &options.known_warnings {
+        repeated::remove_known(&mut loaded, dir);
+    }
+    if !options.is_quiet {
+        print_notes(&loaded);
+    }
     Source::Loaded(loaded)
 }
 
 fn print_notes(loaded: &LoadedSources) {
-    loaded.warnings.iter().for_each(warn);
-    for note in &loaded.notes {
-        smr_cli_runtime::output::write_stderr(&format!("note: {note}\n"));
+    let warnings = loaded.warnings.iter().map(|it| format!("warning: {it}"));
+    for line in warnings.chain(loaded.notes.iter().map(|it| format!("note: {it}"))) {
+        write_stderr(&(wrap_for_stderr(&line, 2) + "\n"));
     }
 }
 
@@ -256,7 +264,7 @@ async fn from_temp_dir(dir: &TempDir, name: &str, options: &ReadOptions) -> Resu
         let unset = piece.variables.iter_mut().flat_map(|it| &mut it.unset);
         unset.for_each(|it| relabel(&mut it.position));
     }
-    Ok(into_source(loaded))
+    Ok(into_source(loaded, options))
 }
 
 pub(crate) fn is_archive(name: &str) -> bool {
@@ -314,9 +322,4 @@ pub(crate) fn refuse_unused_set(names: &[String], set: &[String]) -> Result<(), 
         ));
     }
     Ok(())
-}
-
-/// Prints a warning to standard error.
-fn warn(text: impl Display) {
-    smr_cli_runtime::output::write_stderr(&format!("warning: {text}\n"));
 }

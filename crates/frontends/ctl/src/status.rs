@@ -11,13 +11,15 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::ProblemSubject;
-use smr_wire::{ApiError, Code, EventQuery, ObjectQuery, PastUsageQuery, ReplicaQuery};
+use smr_model::{ProblemSubject, vocabulary};
+use smr_wire::{
+    ApiError, AppliedRelease, Code, EventQuery, ObjectQuery, PastUsageQuery, ReplicaQuery,
+};
 
 use self::report::{Facts, Problem, Report};
 use crate::{
-    DONE, Outcome, events::local_time, projects::Projects, routes::is_leaderless,
-    selection::Selection,
+    DONE, Outcome, events::local_time, projects::Projects, release_plan::reword,
+    routes::is_leaderless, selection::Selection,
 };
 
 /// How many lines a section has, without `--output wide`.
@@ -28,9 +30,9 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
     let (client, now) = (settings.client()?, Timestamp::now());
     let project = args.project.as_deref().or(settings.only_group.as_deref());
     let since = args.since.seconds(now);
-    let (facts, lacks_quorum) = match read(&client.with_stale_reads(false), since).await {
+    let (facts, lacks_quorum) = match read(&client.with_stale_reads(false), since, project).await {
         Err(Error::Client(error)) if is_leaderless(&error) => {
-            (read(&client.with_stale_reads(true), since).await?, true)
+            (read(&client.with_stale_reads(true), since, project).await?, true)
         }
         facts => (facts?, false),
     };
@@ -70,7 +72,7 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
     Ok(if report.problems.is_empty() { DONE } else { exit::REFUSED })
 }
 
-async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
+async fn read(client: &Client, since: i64, project: Option<&str>) -> Result<Facts, Error> {
     let objects =
         ObjectQuery { kind: Some("containers".to_owned()), names: true, ..ObjectQuery::default() };
     let events = EventQuery { since: Some(since), brief: true, ..EventQuery::default() };
@@ -91,8 +93,11 @@ async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
             client.past_usage(&errors),
         )
     };
-    let (problems, projects, survival, lists) =
-        tokio::join!(client.problems(), Projects::read(client), client.survival(), lists);
+    // Without these, the report speaks of generations. A node of the previous release has no such list.
+    let history = async { client.project(project?.split('/').next()?).await.ok() };
+    let releases = async { tokio::join!(client.projects(), history) };
+    let (problems, projects, survival, (releases, history), lists) =
+        tokio::join!(client.problems(), Projects::read(client), client.survival(), releases, lists);
 
     let (problems, projects) = (problems?, projects?);
     let (objects, replicas, nodes, routes, volumes, events, errors) = lists?;
@@ -103,6 +108,8 @@ async fn read(client: &Client, since: i64) -> Result<Facts, Error> {
     };
     Ok(Facts {
         survival,
+        releases: releases.unwrap_or_default().items,
+        history: history.unwrap_or_default().releases,
         now: Timestamp::now(),
         problems: problems.items,
         unreleased_variables: problems.unreleased_variables,
@@ -141,24 +148,42 @@ fn print_problems(printer: Printer, report: &Report, limit: usize) -> Result<(),
     for Problem { object, short_name, state, reason, help, since } in
         report.problems.iter().take(limit)
     {
-        let object = short_name
-            .clone()
-            .filter(|_| printer.is_terminal())
-            .unwrap_or_else(|| object.to_string());
+        let release = report.release_of(object);
+        let (object, state) = match release {
+            Some(release) => (project_subject(object, release), vocabulary::state(state)),
+            None => {
+                let short = short_name.clone().filter(|_| printer.is_terminal());
+                (short.unwrap_or_else(|| object.to_string()), state.replace('_', " "))
+            }
+        };
+        let (reason, help) = (reword(reason, &report.releases), reword(help, &report.releases));
         let since = since.map(|it| format!(" since {}", local_time(it))).unwrap_or_default();
-        print_wrapped(
-            printer,
-            &format!("  {object}: {}{since}: {reason}", state.replace('_', " ")),
-        )?;
+        print_wrapped(printer, &format!("  {object}: {state}{since}: {reason}"))?;
         // A command stays on one line, so that it can be pasted.
         printer.line(format_args!("    next: {}", help.replace(char::is_control, " ")))?;
     }
     print_omitted(printer, report.problems.len(), limit)
 }
 
+/// Names the subject of a problem in the words of its project.
+fn project_subject(subject: &ProblemSubject, release: &AppliedRelease) -> String {
+    match subject {
+        ProblemSubject::Replica(key) if release.steps.contains(&key.name) => {
+            vocabulary::step(&key.service().to_string())
+        }
+        ProblemSubject::Rollout(service) => format!("release of {service}"),
+        ProblemSubject::Release(group) => format!("release of {group}"),
+        _ => vocabulary::shorten_keys(&subject.to_string(), &release.group),
+    }
+}
+
 fn print_recent(printer: Printer, report: &Report, limit: usize) -> Result<(), Error> {
-    let (mut failures, mut recent): (Vec<_>, Vec<_>) =
-        report.recent.iter().rev().partition(|it| it.is_trouble);
+    let (mut failures, mut recent): (Vec<_>, Vec<_>) = report
+        .recent
+        .iter()
+        .rev()
+        .filter(|it| it.is_trouble || !it.is_of_step)
+        .partition(|it| it.is_trouble);
     failures.sort_by_key(|it| std::cmp::Reverse(it.last));
     // Failures take precedence, but not over the latest changes, which may explain them.
     let older_changes = recent.split_off(recent.len().min(3));
@@ -179,8 +204,8 @@ fn print_recent(printer: Printer, report: &Report, limit: usize) -> Result<(), E
                 "  {} {} {}: {}{repeats}",
                 local_time(it.first),
                 if it.is_trouble { '!' } else { ' ' },
-                it.subject,
-                it.text
+                if it.is_of_step { vocabulary::step(&it.subject) } else { it.subject.clone() },
+                reword(&it.text, &report.releases)
             ),
         )?;
     }
@@ -200,11 +225,12 @@ fn print_items(
         "RELEASE",
         "URLS",
     ]);
-    for it in report.items.iter().take(limit) {
+    for it in report.items.iter().filter(|it| !it.is_step).take(limit) {
         let ready =
             if it.wanted == 0 { it.idle.to_owned() } else { format!("{}/{}", it.ready, it.wanted) };
         let urls = if it.urls.is_empty() { "-".to_owned() } else { it.urls.join(" ") };
-        let release = format!("{}, {} ago", it.release, age(it.changed, Timestamp::now()));
+        let release = it.project_release.map_or_else(|| it.release.clone(), |it| it.to_string());
+        let release = format!("{release}, {} ago", age(it.changed, Timestamp::now()));
         table.row([
             (it.name.clone(), CellColour::Plain),
             (ready, if it.ready < it.wanted { CellColour::Bad } else { CellColour::Good }),
@@ -216,7 +242,7 @@ fn print_items(
     if !report.items.is_empty() {
         printer.table(&table)?;
     } else if project.is_none() {
-        printer.line("No projects yet: `smrctl apply FILE --wait` deploys one.")?;
+        printer.line("No projects yet: `smrctl up` deploys the Compose file of a directory.")?;
     }
     print_omitted(printer, report.items.len(), limit)
 }

@@ -85,7 +85,7 @@ pub(crate) async fn print_result(
 ) -> Result<(), Error> {
     let services: Vec<_> = done.objects.iter().filter(|key| key.kind == Kind::Containers).collect();
 
-    crate::apply::print_replica_warnings(settings, client, services.iter().copied().collect())
+    crate::apply::print_replica_warnings(settings, client, services.iter().copied().collect(), &[])
         .await?;
     for line in crate::apply::published_addresses(client, &services, true).await? {
         settings.printer.note(line);

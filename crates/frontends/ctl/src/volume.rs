@@ -19,7 +19,19 @@ use smr_wire::{VolumePlace, VolumeView};
 use super::{DONE, Outcome, replica_name};
 
 /// Runs a `volume` subcommand.
-pub(crate) async fn run(settings: &Settings, command: VolumeCommand) -> Outcome {
+pub(crate) async fn run(settings: &Settings, mut command: VolumeCommand) -> Outcome {
+    let target = match &mut command {
+        VolumeCommand::Backup(args) | VolumeCommand::Check(args) => Some(&mut args.object),
+        VolumeCommand::Snapshots(args) => Some(&mut args.object),
+        VolumeCommand::Restore(args) => Some(&mut args.replica),
+        VolumeCommand::Move(args) => Some(&mut args.replica),
+        VolumeCommand::Failover(args) => Some(&mut args.replica),
+        _ => None,
+    };
+    if let Some(target) = target {
+        *target = crate::names::qualify(settings, target).await?;
+    }
+
     match command {
         VolumeCommand::Ls(output) => list(settings, output.output).await,
         VolumeCommand::Backup(args) => {

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use smr_model::{
     Kind, ObjectKey, ReasonCode, ReplicaKey, ReplicaState, ReplicaStatus, Serving,
     spec::{Condition, Dependency},
+    vocabulary,
 };
 use smr_wire::{AppliedRelease, AwaitedService, VerdictRequest, WatchEvent, WatchKind};
 
@@ -28,6 +29,10 @@ pub(crate) struct ReadinessWait {
     releases: Vec<AppliedRelease>,
     /// Whether the objects are the services of a Compose project, which never remove themselves.
     is_project: bool,
+    /// Whether the progress speaks of services and releases.
+    pub(crate) has_project_words: bool,
+    /// Whether it then shows the states of replicas too.
+    pub(crate) is_verbose: bool,
     pub(crate) synced: bool,
 }
 
@@ -90,6 +95,53 @@ impl ReadinessWait {
         Self { releases, is_project, ..self }
     }
 
+    /// Has the progress speak of services and releases, if it has any.
+    pub(crate) fn in_project_words(self) -> Self {
+        Self { has_project_words: !self.releases.is_empty(), ..self }
+    }
+
+    pub(crate) fn with_replica_lines(self, is_verbose: bool) -> Self {
+        Self { is_verbose, ..self }
+    }
+
+    pub(crate) fn releases(&self) -> &[AppliedRelease] {
+        &self.releases
+    }
+
+    pub(crate) fn release_of(&self, group: &str) -> Option<&AppliedRelease> {
+        self.releases.iter().find(|it| it.group == group)
+    }
+
+    pub(crate) fn is_step(&self, key: &ObjectKey) -> bool {
+        self.wanted.get(key).is_some_and(|it| it.is_step)
+            || self.release_of(&key.group).is_some_and(|it| it.steps.contains(&key.name))
+    }
+
+    /// Returns what the progress of a project calls a service or a step.
+    pub(crate) fn label(&self, key: &ObjectKey) -> String {
+        let is_known = matches!(&self.releases[..], [only] if only.group == key.group);
+        let name = if is_known { key.name.clone() } else { key.short() };
+        if self.is_step(key) { vocabulary::step(&name) } else { name }
+    }
+
+    /// Puts a message into the words of the progress.
+    pub(crate) fn reword(&self, message: &str) -> String {
+        let releases = if self.has_project_words { &self.releases[..] } else { &[] };
+        crate::release_plan::reword(message, releases)
+    }
+
+    /// Formats a replica with its state and reason, in the words of the progress.
+    pub(crate) fn describe(&self, replica: &ReplicaStatus) -> String {
+        if !self.has_project_words {
+            return line(replica);
+        }
+        let service = replica.key.object();
+        let label = self.label(&service);
+        let name =
+            if self.is_step(&service) { label } else { format!("{label}-{}", replica.key.index) };
+        self.reword(&line_of(&name, &vocabulary::state(replica.shown_state()), replica))
+    }
+
     /// Returns what to ask the server. `changed` may name earlier generations than the wait began with.
     pub(crate) fn verdict_request(&self, changed: &[(ObjectKey, u64)]) -> VerdictRequest {
         if let Some(replicas) = &self.only {
@@ -120,7 +172,7 @@ impl ReadinessWait {
     pub(crate) fn failed(&self) -> Vec<String> {
         let has_failed =
             |replica: &&ReplicaStatus| matches!(serving(replica), Serving::Failed { .. });
-        self.current().filter(has_failed).map(line).collect()
+        self.current().filter(has_failed).map(|it| self.describe(it)).collect()
     }
 
     /// Restricts the wait to these replicas of one object.
@@ -140,7 +192,7 @@ impl ReadinessWait {
 
     /// Returns whether a replica counts in the progress. A job that another service needs completed, like a migration,
     /// must have ended.
-    fn is_done(&self, replica: &ReplicaStatus) -> bool {
+    pub(crate) fn is_done(&self, replica: &ReplicaStatus) -> bool {
         let key = &replica.key;
         let names_it = |it: &Dependency| {
             it.group == key.group && (it.name == key.name || it.name == key.generated_name())
@@ -238,10 +290,12 @@ impl ReadinessWait {
     }
 
     pub(crate) fn wanted(&self, replica: &ReplicaStatus) -> Option<&ObjectTarget> {
-        let mut wanted = self.wanted.iter();
-        wanted
-            .find(|(key, _)| key.group == replica.key.group && key.name == replica.key.name)
-            .map(|(_, wanted)| wanted)
+        self.wanted.get(&replica.key.object()).or_else(|| {
+            // Its object may have another prefix.
+            let is_own =
+                |key: &ObjectKey| key.group == replica.key.group && key.name == replica.key.name;
+            self.wanted.iter().find(|(key, _)| is_own(key)).map(|(_, wanted)| wanted)
+        })
     }
 
     /// Counts the observed replicas of an object.
@@ -268,14 +322,14 @@ impl ReadinessWait {
             .iter()
             .filter(|replica| !self.is_done(replica) || old(replica))
             .map(|replica| match old(replica) {
-                true => format!("{}: still has the previous definition", replica.key),
-                false => line(replica),
+                true => self.reword(&format!("{}: still has the previous definition", replica.key)),
+                false => self.describe(replica),
             })
             .collect();
         for key in self.wanted.keys() {
             let seen = replicas.iter().any(|r| r.key.group == key.group && r.key.name == key.name);
             if !seen {
-                lines.push(format!("{key}: no replica yet"));
+                lines.push(self.reword(&format!("{key}: no replica yet")));
             }
         }
         lines
@@ -284,12 +338,25 @@ impl ReadinessWait {
     /// Returns the number of ready replicas and the number wanted.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let ready = self.current().filter(|replica| self.is_done(replica)).count();
-        let number = |(key, wanted): (&ObjectKey, &ObjectTarget)| match wanted.is_global {
-            true => self.replica_count(key).max(1) as usize,
-            false => wanted.replicas.unwrap_or(1) as usize,
-        };
-        let wanted = self.wanted.iter().map(number).sum();
+        let wanted = self.wanted.keys().map(|key| self.wanted_count(key)).sum();
         (ready.min(wanted), wanted)
+    }
+
+    /// Returns how many replicas an object should have.
+    pub(crate) fn wanted_count(&self, key: &ObjectKey) -> usize {
+        match self.wanted.get(key) {
+            Some(wanted) if wanted.is_global => self.replica_count(key).max(1) as usize,
+            wanted => wanted.and_then(|it| it.replicas).unwrap_or(1) as usize,
+        }
+    }
+
+    /// Returns the [`current`](Self::current) replicas of each object.
+    pub(crate) fn current_by_service(&self) -> BTreeMap<ObjectKey, Vec<&ReplicaStatus>> {
+        let mut services = BTreeMap::<_, Vec<_>>::new();
+        for replica in self.current() {
+            services.entry(replica.key.object()).or_default().push(replica);
+        }
+        services
     }
 }
 
@@ -300,7 +367,11 @@ pub(crate) fn serving(replica: &ReplicaStatus) -> Serving {
 
 /// Formats a replica with its state and reason.
 pub(crate) fn line(replica: &ReplicaStatus) -> String {
-    let mut line = format!("{}: {}", replica.key, replica.shown_state());
+    line_of(&replica.key.to_string(), replica.shown_state(), replica)
+}
+
+fn line_of(name: &str, state: &str, replica: &ReplicaStatus) -> String {
+    let mut line = format!("{name}: {state}");
     if let Some(reason) = &replica.reason {
         line.push_str(": ");
         line.push_str(&reason.message);

@@ -3,22 +3,18 @@
 
 mod ready;
 mod removed;
+mod services;
 mod step_output;
 mod verdicts;
 
-use std::{collections::BTreeMap, io::Write as _, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
-use crossterm::{
-    QueueableCommand as _,
-    cursor::{MoveToColumn, MoveUp},
-    terminal::{Clear, ClearType},
-};
 use futures_util::StreamExt as _;
 use smr_cli_runtime::{
     args::WaitArgs,
     error::{Error, count},
     output::Printer,
-    settings::{Settings, stderr_is_terminal},
+    settings::Settings,
 };
 use smr_client::Client;
 use smr_model::{ObjectKey, ReplicaKey, ReplicaStatus};
@@ -31,7 +27,10 @@ pub(crate) use self::{
     verdicts::{release_failed, require_surplus_stopped, until_working},
 };
 use super::nodes::Evacuation;
-use crate::wait_state::{ReadinessWait, line};
+use crate::{
+    screen::Screen,
+    wait_state::{ReadinessWait, line},
+};
 
 /// Rewrites a timeout error to report the user's total timeout instead of the remainder that
 /// expired.
@@ -48,8 +47,6 @@ pub(crate) fn with_total_timeout(err: Error, total: Duration) -> Error {
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Poll interval for checking whether a node is drained.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Maximum number of progress lines drawn at a time.
-const MAX_LINES: usize = 20;
 
 /// Waits until all replicas of an object are ready at the generation that a command just created.
 pub(super) async fn rolled_out(
@@ -215,58 +212,5 @@ impl<'a> Watch<'a> {
                 Ok(WatchUpdate::Nothing)
             }
         }
-    }
-}
-
-/// A progress display that is redrawn in place.
-pub(crate) struct Screen {
-    printer: Printer,
-    pub(crate) redraws: bool,
-    drawn: u16,
-}
-
-impl Screen {
-    pub(crate) fn new(printer: Printer) -> Self {
-        Self { printer, redraws: stderr_is_terminal(), drawn: 0 }
-    }
-
-    pub(crate) fn note(&self, line: &str) {
-        self.printer.note(line.replace('\n', " "));
-    }
-
-    pub(crate) fn draw(&mut self, lines: &[String]) {
-        // A terminal whose size was never set reports a width of zero.
-        let width = crossterm::terminal::size().map_or(0, |(columns, _)| usize::from(columns));
-        let width = if width == 0 { 80 } else { width };
-        let skipped = lines.len().saturating_sub(MAX_LINES);
-        let mut text = Vec::new();
-        self.queue_clear(&mut text);
-        for line in &lines[skipped..] {
-            let line: String =
-                line.chars().filter(|c| !c.is_control()).take(width.saturating_sub(1)).collect();
-            text.extend_from_slice(line.as_bytes());
-            text.push(b'\n');
-        }
-        self.printer.error_bytes(&text);
-        self.drawn = (lines.len() - skipped) as u16;
-    }
-
-    pub(crate) fn clear(&mut self) {
-        let mut text = Vec::new();
-        self.queue_clear(&mut text);
-        self.printer.error_bytes(&text);
-        self.drawn = 0;
-    }
-
-    fn queue_clear(&self, out: &mut Vec<u8>) {
-        if self.drawn == 0 {
-            return;
-        }
-        let queued = out
-            .queue(MoveUp(self.drawn))
-            .and_then(|out| out.queue(MoveToColumn(0)))
-            .and_then(|out| out.queue(Clear(ClearType::FromCursorDown)))
-            .and_then(|out| out.flush());
-        debug_assert!(queued.is_ok(), "writing to memory cannot fail");
     }
 }

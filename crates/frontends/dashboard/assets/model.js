@@ -49,6 +49,9 @@ export const fullName = (status) => `${status.key.group}-${status.key.name}-${st
 /** Returns whether an object is a container of `docker run` or Compose. @param {Api.Object | undefined} object */
 export const isDockerContainer = (object) => Boolean(object?.definition.meta.annotations?.["io.smr.docker.id"]);
 
+/** Returns the service whose `pre_start` step an object is, if it is one. @param {Api.Object | undefined} object @returns {string | undefined} */
+export const stepOf = (object) => object?.definition.meta.annotations?.["io.smr.step-of"];
+
 /** Returns the Compose project that created a container, if any. @param {Api.Object | undefined} object @returns {string | undefined} */
 export const composeProject = (object) => (isDockerContainer(object) ? object?.definition.spec.labels?.["com.docker.compose.project"] : undefined);
 

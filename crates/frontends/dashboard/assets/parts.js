@@ -13,7 +13,10 @@ const SIGNS = { bad: "\u00d7", warn: "!", busy: "~", good: "\u2713" };
 
 /** Renders a state with a symbol and a word, never by colour alone. @param {Level} level @param {string} state */
 export const pill = (level, state) =>
-  h("span", { class: `pill ${level}${state === "stopped" ? " stopped" : ""}` }, h("span", { class: "sign", "aria-hidden": "true" }, state === "stopped" ? "■" : SIGNS[level]), word(state));
+  h("span", { class: `pill ${level}${state === "stopped" ? " stopped" : ""}` }, h("span", { class: "sign", "aria-hidden": "true" }, state === "stopped" ? "■" : SIGNS[level]), stateWords(state));
+
+/** Returns the cluster's words for a state: `crashing` for `backoff`. @param {string} state */
+const stateWords = (state) => session.states.find(([stored]) => stored === state)?.[1] ?? word(state);
 
 /** Returns the URL of a page in the current cluster. @param {...string} parts */
 export const to = (...parts) => path(session.context, ...parts);

@@ -21,11 +21,11 @@ const GONE = atNode
 
 /**
  * @typedef {{code: string, message: string, hint?: string, details?: any[]}} Failure
- * @typedef {{context: string, contexts: string[], api: string, user: string, role: string, expires: string, readOnly: boolean, version: string, epoch: string}} Session
+ * @typedef {{context: string, contexts: string[], api: string, user: string, role: string, expires: string, readOnly: boolean, version: string, epoch: string, states: [string, string][]}} Session
  */
 
 /** @type {Session} */
-export let session = { context: "", contexts: [], api: "", user: "", role: "", expires: "", readOnly: false, version: "", epoch: "" };
+export let session = { context: "", contexts: [], api: "", user: "", role: "", expires: "", readOnly: false, version: "", epoch: "", states: [] };
 
 /** Returns whether a failure ends by itself, as when a node restarts. @param {Failure} failure */
 export const isTransient = ({ code }) => ["gone", "unavailable", "no_quorum", "no_leader", "timeout"].includes(code);

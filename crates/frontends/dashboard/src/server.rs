@@ -338,6 +338,7 @@ async fn session(
         "user": opened.user,
         "role": opened.role,
         "expires": expires,
+        "states": smr_model::vocabulary::STATES,
         "readOnly": dashboard.access.read_only(&principal).is_some(),
         "version": dashboard.version,
         "epoch": dashboard.epoch,

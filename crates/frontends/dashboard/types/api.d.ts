@@ -71,6 +71,8 @@ declare namespace Api {
     group?: string;
     number?: number;
     orphans?: Array<ObjectKey>;
+    restores?: number | null;
+    steps?: Array<string>;
     stops?: Record<string, Array<ObjectKey>>;
     waits?: Record<string, Array<string>>;
   }
@@ -187,6 +189,7 @@ declare namespace Api {
   interface ChangedService {
     changes: Array<ServiceChange>;
     key: ObjectKey;
+    rollout?: string;
   }
   interface ClosedRoutePort {
     isTls: boolean;
@@ -1116,6 +1119,9 @@ declare namespace Api {
     group?: string;
     restore?: ProjectRestoreParts | null;
   }
+  interface ProjectList {
+    items?: Array<AppliedRelease>;
+  }
   interface ProjectPart {
     broken?: string;
     name?: string;
@@ -1209,6 +1215,7 @@ declare namespace Api {
     isStarted?: boolean;
     number?: number;
     orphans?: Array<Orphan>;
+    restores?: number | null;
     services?: Record<string, number>;
     status?: ReleaseStatus;
     steps?: Array<string>;
@@ -1302,6 +1309,7 @@ declare namespace Api {
     reason?: string;
   }
   interface RevokeResponse {
+    kept?: CertificateInfo | null;
     revoked: Array<CertificateInfo>;
   }
   type RiskCause = "data" | "shared_data" | "undeclared_members" | "members_together" | "standby_missing" | "manual_failover" | "no_quorum" | "no_other_node" | "replicas_together" | "one_replica" | "unknown";
@@ -1313,8 +1321,10 @@ declare namespace Api {
     to?: number | null;
   }
   interface RollbackResponse {
+    releases?: Array<AppliedRelease>;
     results?: Array<RollbackResult>;
     revision?: number;
+    services?: Array<ChangedService>;
     warnings?: Array<Warning>;
   }
   interface RollbackResult {

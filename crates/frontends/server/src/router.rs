@@ -275,8 +275,7 @@ fn check(rules: &Rules, request: &Request) -> Result<(), Failure> {
             .hint(format!("allowed for {}", access.roles().join(", ")))
     };
     if !rules.route.access.allows(caller.role().as_str()) {
-        let what = format!("{} {}", declared_method(request), request.uri().path());
-        return Err(forbidden(&what, rules.route.access));
+        return Err(forbidden(&rules.route.action(request.uri().path()), rules.route.access));
     }
     if let Some(control) = &rules.refused_by {
         let managers = control.nodes().members()?.into_iter().filter(|it| !it.restricted).take(5);

@@ -13,6 +13,7 @@ mod jobs;
 mod network;
 mod node;
 mod objects;
+mod one_offs;
 mod placement;
 mod programs;
 mod reach;
@@ -52,6 +53,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::READ_DEBUG_LOG, replicas::debug),
         bind(&endpoints::EXEC, exec::exec),
         bind(&endpoints::RUN, exec::one_off),
+        bind(&endpoints::PREPARE_ONE_OFF, one_offs::prepare),
         bind(&endpoints::GET_FILES, relayed::get_files),
         bind(&endpoints::PUT_FILES, relayed::put_files),
         bind(&endpoints::CONNECT_PORT, relayed::port),
@@ -114,6 +116,7 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::GET_ROLLOUT, placement::rollout),
         bind(&endpoints::CHANGE_ROLLOUT, placement::change_rollout),
         bind(&endpoints::GET_VERDICTS, objects::verdicts),
+        bind(&endpoints::LIST_PROJECTS, objects::projects),
         bind(&endpoints::GET_PROJECT, objects::project),
         bind(&endpoints::DELETE_PROJECT, objects::delete_project),
         bind(&endpoints::LIST_VARIABLES, variables::list),

@@ -10,7 +10,7 @@ const FOOT: &str = "Options:\n{options}{after-help}";
 
 const GROUPS: &[Group] = &[
     ("Set up", "machine context env registry completion commands"),
-    ("Deploy", "apply diff plan edit remove rollout rollback job var gitops image"),
+    ("Deploy", "up down apply diff plan edit remove rollout rollback job var gitops image"),
     ("Inspect", "status ps list get inspect logs events top audit trace alerts dashboard"),
     ("Control containers", "start stop restart scale exec run cp port-forward"),
     (
@@ -22,10 +22,10 @@ const GROUPS: &[Group] = &[
 
 /// What a first week needs.
 const FIRST_WEEK: &[Group] = &[
-    ("Deploy", "machine apply rollback remove"),
+    ("Deploy", "machine up rollback down"),
     ("Look", "status ps logs dashboard"),
     ("Operate", "exec restart volume node"),
-    ("More", "commands"),
+    ("More", "apply commands"),
 ];
 
 /// Commands that repeat others. They work, and are completed and in the reference.

@@ -12,7 +12,10 @@ use std::{
     process::ExitCode,
 };
 
-use clap::{Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _};
+use clap::{
+    Arg, ArgMatches, Command, CommandFactory as _, FromArgMatches as _,
+    error::{ContextKind, ContextValue},
+};
 use clap_complete::CompleteEnv;
 use smr_cli_runtime::{
     args::{Smrctl, SmrctlCommand},
@@ -94,7 +97,11 @@ fn dispatch(
             }
             err.exit_code()
         }
-        Err(err) => usage(&err),
+        Err(err) => {
+            // `node pull` is no verb of Compose.
+            let lenient = command().ignore_errors(true).try_get_matches_from(arguments);
+            usage(&err, lenient.is_ok_and(|matches| matches.subcommand().is_none()))
+        }
     }
 }
 
@@ -106,7 +113,15 @@ fn without_empty_variables(command: Command) -> Command {
 }
 
 /// Prints help to standard output and usage errors to standard error.
-fn usage(err: &clap::Error) -> u8 {
+fn usage(err: &clap::Error, is_top_level: bool) -> u8 {
+    if let Some(ContextValue::String(verb)) = err.get(ContextKind::InvalidSubcommand)
+        && is_top_level
+        && let Some(hint) = smr_cli_runtime::args::counterpart(verb)
+    {
+        write_stderr(&Error::usage(format!("there is no command `{verb}`"), hint).report());
+        return exit::USAGE;
+    }
+
     let rendered = err.render();
     if err.use_stderr() {
         write_stderr(&rendered.to_string());

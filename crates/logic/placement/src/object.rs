@@ -594,7 +594,11 @@ fn is_refusal(state: ReplicaState, reason: &Reason) -> bool {
 
 fn describe_failure(status: &ReplicaStatus) -> String {
     let reason = status.reason.as_ref().map(|reason| format!(": {}", reason.message));
-    format!("is in state `{}`{}", status.state, reason.unwrap_or_default())
+    format!(
+        "is {}{}",
+        smr_model::vocabulary::state(status.state.as_str()),
+        reason.unwrap_or_default()
+    )
 }
 
 /// Returns the policy of a rollback. If a rollback fails, it pauses: rolling it back would return

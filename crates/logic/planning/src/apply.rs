@@ -174,7 +174,10 @@ impl Planner<'_> {
     }
 
     /// Adds builds, and the images of containers that are taken over, to what the registries have answered.
-    fn pinned_images(&self, attempt: Attempt<'_>) -> Result<BTreeMap<ObjectKey, Resolved>, Error> {
+    pub(crate) fn pinned_images(
+        &self,
+        attempt: Attempt<'_>,
+    ) -> Result<BTreeMap<ObjectKey, Resolved>, Error> {
         let Attempt { request, answers, .. } = attempt;
         let mut digests = answers.digests.clone();
 
@@ -186,7 +189,7 @@ impl Planner<'_> {
     }
 
     /// Returns the definitions as they have to be for Compose services to find their data.
-    fn fitted_definitions<'r>(
+    pub(crate) fn fitted_definitions<'r>(
         &self,
         request: &'r ApplyRequest,
     ) -> Result<(Cow<'r, [Definition]>, ProjectData), Error> {

@@ -5,6 +5,7 @@
 
 mod fields;
 mod parts;
+mod services;
 #[cfg(test)]
 mod tests;
 
@@ -46,26 +47,33 @@ impl Planner<'_> {
         let mut services = Vec::new();
 
         for (index, result) in results {
-            let changes = match result.action {
+            let stored = match result.action {
                 ApplyAction::Unchanged => continue,
-                ApplyAction::Created => vec![whole_service(ChangeOp::Add)],
-                ApplyAction::Updated => {
-                    let mut changes = Vec::new();
-                    // Higher indexes only look up a changed object, and keep their definition.
-                    if let Some(written) = definitions.get(*index)
-                        && let Some(stored) = self.stored_object(&result.key)?
-                    {
-                        let wanted = self.normalized(written, request.owner.as_ref())?;
-                        changes = parts::changes(&stored.definition, &wanted);
-
-                        let lost = fields::lost(&stored.definition, &wanted, &entrances);
-                        let edits = self.edits_since_release(&stored, projects)?;
-                        response.losses.extend(with_edits(&result.key, lost, &changes, edits));
-                    }
-                    parts::with_inputs(changes, &result.changes)
-                }
+                ApplyAction::Created => None,
+                ApplyAction::Updated => self.stored_object(&result.key)?,
             };
-            services.push(ChangedService { key: result.key.clone(), changes });
+            let Some(stored) = stored else {
+                services.push(whole_service(&result.key, ChangeOp::Add));
+                continue;
+            };
+
+            // Higher indexes only look up a changed object, and keep their definition.
+            let (old, owner) = (&stored.definition, request.owner.as_ref());
+            let wanted =
+                definitions.get(*index).map(|it| self.normalized(it, owner)).transpose()?;
+            if let Some(wanted) = &wanted {
+                let lost = fields::lost(old, wanted, &entrances);
+                let edits = self.edits_since_release(&stored, projects)?;
+                let changes =
+                    if edits.is_empty() { Vec::new() } else { parts::changes(old, wanted) };
+                response.losses.extend(with_edits(&result.key, lost, &changes, edits));
+            }
+            if result.key.kind == Kind::Containers
+                && projects.by_group.contains_key(&result.key.group)
+            {
+                let new = wanted.as_ref().unwrap_or(old);
+                services.push(self.changed_service(old, new, &result.changes));
+            }
         }
 
         // The apply that dropped an orphan has listed it, however long its release takes.
@@ -84,8 +92,7 @@ impl Planner<'_> {
             });
             let lost = fields::lost_by_removal(&stored.definition, &entrances);
             response.losses.extend(lost.into_iter().map(|lost| loss(key, lost, None)));
-            let changes = vec![whole_service(ChangeOp::Remove)];
-            services.push(ChangedService { key: key.clone(), changes });
+            services.push(whole_service(key, ChangeOp::Remove));
         }
 
         services.retain(|it| {
@@ -173,8 +180,9 @@ impl Planner<'_> {
 /// The user who changed each part of a service.
 type Edits = BTreeMap<(ChangeSubject, String), String>;
 
-fn whole_service(op: ChangeOp) -> ServiceChange {
-    ServiceChange { subject: ChangeSubject::Service, name: String::new(), op }
+fn whole_service(key: &ObjectKey, op: ChangeOp) -> ChangedService {
+    let changes = vec![ServiceChange { subject: ChangeSubject::Service, name: String::new(), op }];
+    ChangedService { key: key.clone(), changes, rollout: String::new() }
 }
 
 /// Returns the losses of an object, followed by the other `edits` that its `changes` overwrite.

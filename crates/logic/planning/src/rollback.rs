@@ -7,6 +7,7 @@
 pub(crate) mod copy;
 pub(crate) mod jobs;
 mod last_apply;
+mod releases;
 pub(crate) mod targets;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use smr_keyspace::{OBJECTS, ROLLOUTS};
 use smr_model::{Definition, Kind, ObjectKey, Rollout, RolloutState, Spec};
 use smr_placement::release::{RollbackCause, is_rollback_unstored};
 use smr_state::Revision;
-use smr_wire::{RollbackRequest, RollbackResult, Warning};
+use smr_wire::{AppliedRelease, ChangedService, RollbackRequest, RollbackResult, Warning};
 
 use crate::{
     Actor, DecryptedObject, Error, Planner, Replacement, TxnPart,
@@ -72,6 +73,7 @@ impl SelectedRollback {
 /// The result of [`Planner::prepare_rollback`].
 pub struct PreparedRollback {
     selection: Selection,
+    cause: RollbackCause,
     /// One for each target.
     copies: Vec<Copy>,
     admission: Admission,
@@ -90,6 +92,10 @@ pub struct RollbackPlan {
     pub parts: Vec<TxnPart>,
     /// The objects that return.
     pub results: Vec<RollbackResult>,
+    /// The release that this makes in each Compose project.
+    pub releases: Vec<AppliedRelease>,
+    /// What changes in the services of those projects.
+    pub services: Vec<ChangedService>,
     /// What stays as it is.
     pub warnings: Vec<Warning>,
 }
@@ -149,7 +155,7 @@ impl Planner<'_> {
             crate::checks::socket_roles::check_socket_roles(&replacements, actor)?;
         }
         let admission = self.admit_ingress(&replacements)?;
-        Ok(PreparedRollback { selection, copies, admission })
+        Ok(PreparedRollback { selection, cause, copies, admission })
     }
 
     /// Plans the one transaction of a rollback, once its removed networks exist again.
@@ -158,29 +164,57 @@ impl Planner<'_> {
         rollback: PreparedRollback,
         actor: &Actor,
     ) -> Result<RollbackPlan, Error> {
-        let PreparedRollback { selection: Selection { targets, mut notes }, copies, admission } =
-            rollback;
+        let PreparedRollback { selection, cause, copies, admission } = rollback;
+        let Selection { targets, mut notes, release } = selection;
 
-        let (mut parts, mut results) = (Vec::new(), Vec::new());
-        for (target, copy) in targets.iter().zip(copies) {
-            self.check_overlay_network(&copy.object.definition)?;
-            parts.push(self.restore_part(target, &copy.object, actor)?);
-            let (key, restores) = (copy.object.key(), target.original.generation);
-            let generation = copy.object.generation;
-            notes.extend(copy.guarded.iter().map(|route| {
-                    format!("route `{route}` keeps its guard, which generation {restores} lacks; only an apply removes it")
-                }));
-            results.push(RollbackResult { key, restores, generation, changes: copy.changes });
+        let results: Vec<_> = (targets.iter().zip(&copies))
+            .map(|(target, copy)| RollbackResult {
+                key: copy.object.key(),
+                restores: target.original.generation,
+                generation: copy.object.generation,
+                changes: copy.changes.clone(),
+            })
+            .collect();
+        let mut by_group: BTreeMap<&str, Vec<&RollbackResult>> = BTreeMap::new();
+        for result in &results {
+            by_group.entry(&result.key.group).or_default().push(result);
         }
 
-        let mut returns_to: BTreeMap<&str, Vec<(String, u64)>> = BTreeMap::new();
-        for RollbackResult { key, restores, .. } in &results {
-            returns_to.entry(&key.group).or_default().push((key.name.clone(), *restores));
-        }
-        for (group, services) in returns_to {
-            // A damaged record of a release must not prevent a rollback.
+        // A damaged record of a release must not prevent a rollback.
+        let (mut parts, mut releases) = (Vec::new(), Vec::new());
+        for (group, results) in by_group {
+            let returns_to: Vec<_> =
+                results.iter().map(|it| (it.key.name.clone(), it.restores)).collect();
             let records = self.release_records(group).ok();
-            notes.extend(records.and_then(|it| it.backup_note(group, &services)));
+            notes.extend(records.and_then(|it| it.backup_note(group, &returns_to)));
+
+            if cause != RollbackCause::Failure
+                && let Ok(Some((mut part, summary))) =
+                    self.record_rollback(group, &results, release, actor)
+            {
+                part.links.insert(whole_rollback());
+                parts.push(part);
+                releases.push(summary);
+            }
+        }
+
+        let mut services = Vec::new();
+        for (target, Copy { object, changes, guarded, .. }) in targets.iter().zip(&copies) {
+            self.check_overlay_network(&object.definition)?;
+            let release = releases.iter().find(|it| it.group == object.definition.meta.group);
+            let version = match release.and_then(|it| it.restores) {
+                Some(number @ 1..) => format!("release {number}"),
+                _ => format!("generation {}", target.original.generation),
+            };
+
+            parts.push(self.restore_part(target, object, &version, actor)?);
+            notes.extend(guarded.iter().map(|route| {
+                format!("route `{route}` keeps its guard, which {version} lacks; only an apply removes it")
+            }));
+            if release.is_some() {
+                let (old, new) = (&target.current.definition, &object.definition);
+                services.push(self.changed_service(old, new, changes));
+            }
         }
 
         let Some(mut parts) = merge_linked(parts) else {
@@ -191,13 +225,15 @@ impl Planner<'_> {
         admission.guard(&mut parts);
 
         let notes = notes.into_iter().map(|message| Warning { message });
-        Ok(RollbackPlan { parts, results, warnings: notes.chain(admission.warnings).collect() })
+        let warnings = notes.chain(admission.warnings).collect();
+        Ok(RollbackPlan { parts, results, releases, services, warnings })
     }
 
     fn restore_part(
         &self,
         target: &Target,
         copy: &crate::DecryptedObject,
+        version: &str,
         actor: &Actor,
     ) -> Result<TxnPart, Error> {
         let key = copy.key();
@@ -206,7 +242,7 @@ impl Planner<'_> {
         if stored.is_none_or(|it| it.uid != copy.uid || it.generation + 1 != copy.generation) {
             return Err(Error::Contended { key: key.to_string() });
         }
-        let verb = format!("rolled back to generation {}", target.original.generation);
+        let verb = format!("rolled back to {version}");
         let event = self.event("changed", key.clone(), &verb, actor);
         let mut part = self.write_part(copy, kv.as_ref(), Some(event))?;
         let mut resolved = copy.definition.clone();
@@ -214,9 +250,7 @@ impl Planner<'_> {
             spec.endpoint = spec.endpoint.or(target.endpoint);
         }
         self.decide_endpoint(&resolved, false, false, &mut part)?;
-        // A shared link merges the parts. After a partial commit, a retry would take the objects
-        // that were written back by another release.
-        part.links.insert(ObjectKey::new(Kind::Containers, "", ""));
+        part.links.insert(whole_rollback());
         if let Some((rollout, seen)) = &target.rollout {
             let path = ROLLOUTS.key((&key.group, &key.name));
             let rollout = Rollout { restored: Some(copy.generation), ..rollout.clone() };
@@ -225,4 +259,10 @@ impl Planner<'_> {
         }
         Ok(part)
     }
+}
+
+/// Returns the link that merges all parts. After a partial commit, a retry would take the objects that
+/// were written back by another release.
+fn whole_rollback() -> ObjectKey {
+    ObjectKey::new(Kind::Containers, "", "")
 }

@@ -328,7 +328,7 @@ impl Hazards {
             );
 
             if spec.has_writers_on_one_node(volume) {
-                let hint = "keep one replica; for a cluster, write a service with its own volume for each member";
+                let hint = "keep one replica; for a cluster, `x-members` gives each replica a volume of its own";
                 self.add(
                     Cause::DatabaseWithReplicas { mount_point },
                     "spec.replicas",

@@ -73,6 +73,7 @@ mod upgrade_rule;
 mod url_login;
 mod validate;
 mod variables;
+pub mod vocabulary;
 mod volume_copy;
 mod volume_data;
 mod yaml;

@@ -145,6 +145,13 @@ pub struct ProjectRelease {
     pub is_started: bool,
     /// The leader's verdict. Once it is ready, it stays so.
     pub status: ReleaseStatus,
+    /// If it is a rollback: the release that it returns to, or 0 if that is not kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
+    /// The rollbacks between it and the next apply, oldest first. The API lists them as releases.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub rollbacks: Vec<ProjectRelease>,
 }
 
 /// What the new generation of a service waits for. The leader deletes a gate to open it.
@@ -189,6 +196,11 @@ impl Orphan {
 }
 
 impl ProjectRelease {
+    /// Returns its last rollback, or else the release itself.
+    pub fn latest(&self) -> &Self {
+        self.rollbacks.last().unwrap_or(self)
+    }
+
     /// Returns whether the leader still has something to hold back or to remove.
     pub fn is_pending(&self) -> bool {
         !self.gates.is_empty() || !self.orphans.is_empty()

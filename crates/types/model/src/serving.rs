@@ -197,8 +197,12 @@ impl ReplicaStatus {
     }
 
     fn state_reason(&self) -> Reason {
-        let unexplained =
-            || Reason::new(ReasonCode::Exited, format!("it is in state `{}`", self.state));
+        let unexplained = || {
+            Reason::new(
+                ReasonCode::Exited,
+                format!("it is {}", crate::vocabulary::state(self.state.as_str())),
+            )
+        };
         self.reason.clone().unwrap_or_else(unexplained)
     }
 }

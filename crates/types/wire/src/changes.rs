@@ -95,6 +95,25 @@ pub struct ChangedService {
     pub key: ObjectKey,
     /// Its changes, in the order of their subjects.
     pub changes: Vec<ServiceChange>,
+    /// How its containers are replaced, if that is worth a word: `2 replicas, one at a time`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub rollout: String,
+}
+
+impl ChangedService {
+    /// How many changes [`summary`](Self::summary) names.
+    const NAMED: usize = 4;
+
+    /// Lists the first changes: `new image, variable MAIL_HOST and 2 more`.
+    pub fn summary(&self) -> String {
+        let named: Vec<_> =
+            self.changes.iter().take(Self::NAMED).map(ToString::to_string).collect();
+        match self.changes.len() - named.len() {
+            _ if named.is_empty() => "starts again".to_owned(),
+            0 => named.join(", "),
+            more => format!("{} and {more} more", named.join(", ")),
+        }
+    }
 }
 
 /// Something that the cluster has, and that an apply takes away.

@@ -93,6 +93,22 @@ impl Route {
         self.name.to_ascii_lowercase()
     }
 
+    /// Says what a request to `path` does, to follow "not allowed to": ``restart a replica (`shop/web`)``.
+    pub fn action(&self, path: &str) -> String {
+        let clause = self.summary().split([',', ';', ':', '.']).next().unwrap_or_default();
+        let (first, rest) = clause.split_at_checked(1).unwrap_or_default();
+        let action = first.to_lowercase() + rest;
+
+        let segments = self.path.split('/').zip(path.split('/'));
+        let names: Vec<_> = segments.filter(|(it, _)| is_parameter(it)).map(|it| it.1).collect();
+        if names.is_empty() { action } else { format!("{action} (`{}`)", names.join("/")) }
+    }
+
+    /// Returns whether a request changes the cluster, or may lead to a change.
+    pub fn is_change(&self) -> bool {
+        self.method != Method::Get && self.access != Access::Viewer
+    }
+
     /// Returns the summary in the API description.
     pub fn summary(&self) -> &'static str {
         self.comment.trim().trim_end_matches('.')

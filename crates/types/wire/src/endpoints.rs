@@ -126,6 +126,11 @@ endpoints! {
         access: OperatorOrNode, stale: false, timeout: true,
         query: ExecQuery, body: (), response: Binary;
 
+    /// Prepare a command from the files of a project; what that needs lasts as long as the response.
+    PREPARE_ONE_OFF: Post "/api/v1/one-offs/{group}/{name}",
+        access: Operator, stale: false, timeout: true,
+        query: ApplyQuery, body: Yaml, response: Lines<StreamItem>;
+
     /// Read a file or directory of a container as a tar archive.
     GET_FILES: Get "/api/v1/replicas/{group}/{replica}/files",
         access: Operator, stale: false, timeout: true,
@@ -450,6 +455,11 @@ endpoints! {
     GET_VERDICTS: Post "/api/v1/verdicts",
         access: Viewer, stale: false, timeout: true,
         query: (), body: Json<VerdictRequest>, response: Json<VerdictList>;
+
+    /// List the Compose projects, each with its newest release.
+    LIST_PROJECTS: Get "/api/v1/projects",
+        access: Viewer, stale: true, timeout: true,
+        query: (), body: (), response: Json<ProjectList>;
 
     /// Get the objects and the last releases of a Compose project.
     GET_PROJECT: Get "/api/v1/projects/{name}",

@@ -102,8 +102,8 @@ pub use placement::{
 };
 pub use reach::{ReachOutcome, ReachRequest, ReachResponse, ReachResult};
 pub use releases::{
-    AppliedRelease, AwaitedRemoval, AwaitedService, BrokenReplica, ObjectVerdict, ProjectView,
-    ServiceVerdict, UnreachableReplica, VerdictList, VerdictRequest,
+    AppliedRelease, AwaitedRemoval, AwaitedService, BrokenReplica, ObjectVerdict, ProjectList,
+    ProjectView, ServiceVerdict, UnreachableReplica, VerdictList, VerdictRequest,
 };
 pub use replicas::{
     FilesQuery, Image, ImageList, LogQuery, PortQuery, ReplicaDetail, ReplicaList, ReplicaQuery,

@@ -267,6 +267,10 @@ pub struct DeleteQuery {
     /// refused if another one has its group.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub projects: String,
+    /// The documents only identify the one project in `projects`. All its objects are deleted, whichever
+    /// version of its files created them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub whole_project: bool,
     /// Also delete the `volume` objects among the documents, and the volumes that only the images of these
     /// `containers` objects declare, with their data. The objects may have been deleted before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -18,6 +18,12 @@ pub struct AppliedRelease {
     pub group: String,
     /// The number of the release.
     pub number: u64,
+    /// If it is a rollback: the release that it returns to, or 0 if that is not kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
+    /// The names of its `pre_start` steps.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub steps: BTreeSet<String>,
     /// The objects that are removed once it is ready.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub orphans: Vec<ObjectKey>,
@@ -32,8 +38,13 @@ pub struct AppliedRelease {
 impl AppliedRelease {
     /// Summarizes the release of a group.
     pub fn new(group: &str, release: &ProjectRelease) -> Self {
-        let mut applied =
-            Self { group: group.to_owned(), number: release.number, ..Self::default() };
+        let mut applied = Self {
+            group: group.to_owned(),
+            number: release.number,
+            restores: release.restores,
+            steps: release.steps.clone(),
+            ..Self::default()
+        };
 
         for (name, gate) in release.gates.iter().filter(|it| release.services.contains_key(it.0)) {
             let steps = release.steps.iter().filter(|_| gate.awaits_steps);
@@ -50,6 +61,14 @@ impl AppliedRelease {
         }
         applied
     }
+}
+
+/// The Compose projects of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ProjectList {
+    /// The newest release of each.
+    pub items: Vec<AppliedRelease>,
 }
 
 /// A Compose project with its releases.

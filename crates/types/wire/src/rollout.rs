@@ -176,7 +176,8 @@ pub struct RollbackRequest {
     /// Projects or groups, each standing for the objects that its last apply changed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub projects: Vec<String>,
-    /// The generation to return to, for a single object; its last good release when absent.
+    /// The generation of a single object to return to, or the release of a single project; the last good
+    /// release when absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
     /// Only report what would change.
@@ -194,6 +195,12 @@ pub struct RollbackResponse {
     pub revision: u64,
     /// The objects that were rolled back. Those that already were are left out.
     pub results: Vec<RollbackResult>,
+    /// The release that this makes in each Compose project.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<crate::AppliedRelease>,
+    /// What changes in the services of those projects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<crate::ChangedService>,
     /// Notes on what was not rolled back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,

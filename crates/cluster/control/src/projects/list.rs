@@ -1,11 +1,9 @@
 //! Shows and removes a Compose project.
 
-use smr_keyspace::{
-    DIRECTORIES, OBJECTS, PAST_RELEASES, PROJECT_NAMES, PROJECTS, ProjectName, RELEASES,
-};
-use smr_model::{Kind, ObjectKey, Spec, annotations::UNPREPARED_VOLUMES};
+use smr_keyspace::{DIRECTORIES, OBJECTS, PROJECT_NAMES, PROJECTS, ProjectName, RELEASES};
+use smr_model::{Kind, ObjectKey, ReleaseState, Spec, annotations::UNPREPARED_VOLUMES};
 use smr_planning::Actor;
-use smr_wire::{DeleteResponse, ProjectView};
+use smr_wire::{AppliedRelease, DeleteResponse, ProjectList, ProjectView};
 
 use crate::{Error, ProjectsHandle};
 
@@ -50,12 +48,23 @@ impl ProjectsHandle<'_> {
             return Err(Error::NoProject { name: name.to_owned() });
         }
 
-        let past = self.control.scan(PAST_RELEASES.under(&group).query())?.kvs;
-        let mut releases: Vec<_> = PAST_RELEASES.readable(&past).map(|(_, it, _)| it).collect();
-        releases.extend(self.control.row(&RELEASES.key(&group))?);
-        releases.reverse();
-
+        let mut releases = self.control.planner().listed_releases(&group)?;
+        for (age, release) in releases.iter_mut().enumerate() {
+            if release.restores.is_some() && release.status.state != ReleaseState::RolledBack {
+                release.status =
+                    self.control.releases().rollback_verdict(&group, release, age == 0)?;
+            }
+        }
         Ok(ProjectView { name: project.name, group, objects, releases })
+    }
+
+    /// Lists the projects, each with its newest release.
+    pub async fn project_list(self) -> Result<ProjectList, Error> {
+        self.control.barrier().await?;
+        let rows = self.control.scan(RELEASES.query())?.kvs;
+        let items =
+            RELEASES.readable(&rows).map(|(group, it, _)| AppliedRelease::new(&group, it.latest()));
+        Ok(ProjectList { items: items.collect() })
     }
 
     /// Deletes all objects of a project, whichever version of its file created them. Volumes stay,

@@ -24,16 +24,15 @@ impl ProjectsHandle<'_> {
     /// Returns a warning for each service that has left their files, and so goes on running.
     pub async fn check_project_removal(
         self,
-        names: &str,
-        with_volumes: bool,
+        query: &smr_wire::DeleteQuery,
         body: &str,
         source: &str,
     ) -> Result<Vec<Warning>, Error> {
-        if names.is_empty() {
+        if query.projects.is_empty() {
             return Ok(Vec::new());
         }
         let definitions = Documents::read_encrypted(body, source)?.definitions;
-        let names: Vec<String> = crate::objects::request::split_list(names).collect();
+        let names: Vec<String> = crate::objects::request::split_list(&query.projects).collect();
         let all: Vec<_> = definitions.iter().collect();
         self.check_projects(&names, &all).await?;
 
@@ -45,7 +44,10 @@ impl ProjectsHandle<'_> {
         let mut warnings = Vec::new();
         for name in &names {
             if let Some(origin) = origins.iter().find(|it| it.project == *name) {
-                planner.check_removal_origin(origin, with_volumes, &all)?;
+                planner.check_removal_origin(origin, query.volumes, &all)?;
+            }
+            if query.whole_project {
+                continue;
             }
             for service in planner.services_left_by(&project_group(name), &removed)? {
                 let hint = format!(

@@ -63,7 +63,7 @@ impl ReleasesHandle<'_> {
         to: Option<u64>,
         actor: &Actor,
     ) -> Result<RolloutResponse, Error> {
-        let RollbackResponse { revision, results, warnings } =
+        let RollbackResponse { revision, results, warnings, .. } =
             self.restore(RollbackScope::Undo { key, to }, false, actor).await?;
         let generation = match results.first() {
             Some(result) => result.generation,
@@ -106,7 +106,7 @@ impl ReleasesHandle<'_> {
                     self.control.objects().propose(request, Default::default(), actor).await?;
                 }
 
-                let RollbackPlan { parts, results, mut warnings } =
+                let RollbackPlan { parts, results, releases, services, mut warnings } =
                     self.control.planner().plan_rollback(rollback, actor)?;
                 warnings.extend(self.control.projects().variables_after(&results));
                 crate::events::audit::note_parts(&parts);
@@ -114,6 +114,8 @@ impl ReleasesHandle<'_> {
                 Ok(RollbackResponse {
                     revision: written.unwrap_or(tx.start_revision()),
                     results,
+                    releases,
+                    services,
                     warnings,
                 })
             })

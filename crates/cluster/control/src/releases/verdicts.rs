@@ -8,7 +8,9 @@ use std::{
 };
 
 use smr_keyspace::{RELEASES, VERDICTS};
-use smr_model::{ObjectKey, ReleaseState, ReleaseStatus, ReplicaKey, Serving, Spec};
+use smr_model::{
+    Kind, ObjectKey, ProjectRelease, ReleaseState, ReleaseStatus, ReplicaKey, Serving, Spec,
+};
 use smr_planning::DecryptedObject;
 use smr_wire::{ReleaseOutcome, ServiceVerdict, VerdictList, VerdictRequest};
 
@@ -162,6 +164,32 @@ impl ReleasesHandle<'_> {
 
         let rollout = rollout.map(|rollout| rollout.state);
         Ok(ServiceVerdict { rollout, ..verdict_of(&object, status) })
+    }
+
+    /// Returns the verdict on a rollback: that on its first service which is not ready. Of an earlier
+    /// rollback, the history only tells whether it was replaced before that.
+    pub(crate) fn rollback_verdict(
+        self,
+        group: &str,
+        rollback: &ProjectRelease,
+        is_newest: bool,
+    ) -> Result<ReleaseStatus, Error> {
+        for (name, generation) in
+            rollback.services.iter().filter(|it| rollback.changed.contains(it.0))
+        {
+            let key = ObjectKey::new(Kind::Containers, group, name);
+            let status = match self.control.stored_object(&key)? {
+                Some(_) if is_newest => self.service_verdict(&key, *generation)?.status,
+                Some(_) if self.was_overtaken(&key, *generation)? => {
+                    ReleaseState::Superseded.into()
+                }
+                _ => continue,
+            };
+            if status.state != ReleaseState::Ready {
+                return Ok(status);
+            }
+        }
+        Ok(ReleaseState::Ready.into())
     }
 
     /// Returns the leader's verdict on the current generation of a service.

@@ -18,6 +18,7 @@ mod networks;
 mod objects;
 mod project_data;
 mod project_names;
+mod project_rollbacks;
 mod quorum;
 mod reflector;
 mod release_pairs;

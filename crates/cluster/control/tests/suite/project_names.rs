@@ -31,9 +31,12 @@ async fn a_project_has_its_group_until_its_objects_are_removed() {
         assert!(refused.ends_with("which the project `my_shop` has"), "{refused}");
     }
     assert!(
-        it.projects().check_project_removal("my-shop", false, &db, "compose.yaml").await.is_err()
+        it.projects()
+            .check_project_removal(&removal_of("my-shop"), &db, "compose.yaml")
+            .await
+            .is_err()
     );
-    it.projects().check_project_removal("my_shop", false, &db, "compose.yaml").await.unwrap();
+    it.projects().check_project_removal(&removal_of("my_shop"), &db, "compose.yaml").await.unwrap();
     it.objects()
         .delete(&ObjectKey::new(Kind::Containers, "my-shop", "db"), None, &kim())
         .await
@@ -55,7 +58,7 @@ async fn the_removal_of_a_file_names_the_services_that_have_left_it() {
         assert_eq!(apply(&it, "down", &format!("{worker}---\n{file}")).await, None);
 
         let checked =
-            it.projects().check_project_removal("down", false, &file, "compose.yaml").await;
+            it.projects().check_project_removal(&removal_of("down"), &file, "compose.yaml").await;
         assert_eq!(checked.is_ok(), networks == "[]", "{checked:?}");
         let said = format!("{checked:?}");
         assert!(said.contains("down/worker") && said.contains("`smrctl remove down`"), "{said}");
@@ -106,7 +109,10 @@ async fn a_project_of_docker_compose_is_named_to_those_who_apply_or_remove_it() 
     let refused = apply(&it, "shop", &web).await.unwrap();
     assert!(refused.contains("`docker compose -p shop down` removes it"), "{refused}");
     assert!(
-        it.projects().check_project_removal("shop", false, &web, "compose.yaml").await.is_err()
+        it.projects()
+            .check_project_removal(&removal_of("shop"), &web, "compose.yaml")
+            .await
+            .is_err()
     );
 
     assert_eq!(apply(&it, "", &container("True")).await, None);
@@ -152,4 +158,8 @@ async fn a_project_is_stored_in_one_commit_and_removed_by_its_name() {
         it.projects().remove_project("my_shop", true, &kim()).await.unwrap().deleted.len(),
         1
     );
+}
+
+fn removal_of(project: &str) -> smr_wire::DeleteQuery {
+    smr_wire::DeleteQuery { projects: project.to_owned(), ..Default::default() }
 }

@@ -84,8 +84,8 @@ fn served_before(replica: &ReplicaStatus) -> impl Iterator<Item = String> {
 fn condition(service: &ServiceKey, replicas: &[&ReplicaStatus], loss: &str) -> Condition {
     let first = replicas[0];
     let why = first.reason.as_ref().map(|it| format!(": {}", it.message)).unwrap_or_default();
-    let reason =
-        format!("{loss}; replica {} is in state `{}`{why}", first.key.index, first.shown_state());
+    let state = smr_model::vocabulary::state(first.shown_state());
+    let reason = format!("{loss}; replica {} is {state}{why}", first.key.index);
     let help = format!("smrctl logs {} --tail 50", argument(&service.group, &service.name));
 
     let mut condition = Condition::new("down", reason, help, first.since);

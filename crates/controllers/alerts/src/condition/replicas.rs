@@ -279,26 +279,22 @@ fn state_condition(status: &ReplicaStatus) -> Option<Condition> {
     let help = match status.state {
         S::InitFailed => command("logs", &status.key) + " --container init",
         _ if has_failed_in_log(status) => command("logs", &status.key),
-        _ => format!("smrctl inspect {}", status.key),
+        _ => command("inspect", &status.key),
     };
     Some(Condition::new(status.state.as_str(), reason, help, status.since).waiting_if(is_waiting))
 }
 
 fn impaired_condition(status: &ReplicaStatus, reason: &Reason, now: Timestamp) -> Condition {
-    let on_node =
-        |command: &str| format!("{command} {:.12}  # on {}", status.container_id, status.node);
     let logs = command("logs", &status.key);
     let named = |state: &str, help: String| Condition::new(state, &reason.message, help, now);
 
     match reason.code {
         ReasonCode::Paused => {
             let reason = "its container does not respond while it is paused";
-            Condition::new("paused", reason, on_node("docker unpause"), now).warning_if(true)
+            Condition::new("paused", reason, command("restart", &status.key), now).warning_if(true)
         }
         ReasonCode::PortClosed => named("not listening", logs),
-        ReasonCode::Unhealthy => {
-            named("unhealthy", on_node("docker inspect --format '{{json .State.Health}}'"))
-        }
+        ReasonCode::Unhealthy => named("unhealthy", logs),
         ReasonCode::Misplaced => {
             named("misplaced", format!("smrctl explain {}", status.key)).warning_if(true)
         }

@@ -66,7 +66,7 @@ async fn a_bad_change_pauses() {
     })
     .await;
     assert_eq!(it.generations("web"), [2, 1]);
-    assert_eq!(it.events("rollout_paused").await, ["replica 1 is in state `dead`"]);
+    assert_eq!(it.events("rollout_paused").await, ["replica 1 is down"]);
     it.apply(&containers("web", "3", 2, &quick(""))).await;
     it.until("a better one goes through", || {
         it.rollout("web").is_some_and(|it| it.state == RolloutState::Completed)

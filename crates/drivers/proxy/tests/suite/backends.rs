@@ -131,6 +131,15 @@ async fn a_request_waits_for_a_replica_and_for_it_to_listen() {
 }
 
 #[tokio::test]
+async fn a_waiting_request_follows_its_route_to_a_renamed_service() {
+    let running = start(vec![route("shop.test", &[])]).await;
+    let mut client = waiting_client(&running).await;
+    let object = "containers/shop/api".to_owned();
+    running.proxy.set_routes(vec![Route { object, ..route("shop.test", &[echo("api").await]) }]);
+    assert!(read_head(&mut client).await.contains("backend: api"));
+}
+
+#[tokio::test]
 async fn a_waiting_request_does_not_get_past_a_new_password() {
     let running = start(vec![route("shop.test", &[])]).await;
     let mut client = waiting_client(&running).await;

@@ -17,7 +17,11 @@ use crate::{complete, settings::Seconds};
 /// Commands that talk to a cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
-    /// Create or update objects
+    /// Build and release the Compose project in this directory, and wait until it is ready
+    Up(Box<super::UpArgs>),
+    /// Remove the Compose project in this directory; its data stays
+    Down(super::DownArgs),
+    /// Deploy Compose files, packs or definitions
     Apply(ApplyArgs),
     /// Delete objects and their containers
     #[command(visible_alias = "delete")]
@@ -44,7 +48,7 @@ pub enum ClientCommand {
     /// Follow and cancel backups, restores and moves
     #[command(subcommand)]
     Operation(super::OperationCommand),
-    /// Return objects or a project to the last good release
+    /// Return a project or a service to the last good release, or to any other
     Rollback(super::RollbackArgs),
     /// Store the variables of a Compose project in the cluster
     #[command(subcommand)]
@@ -73,23 +77,24 @@ pub enum ClientCommand {
     Inspect(InspectArgs),
     /// Edit an object in a text editor
     Edit(EditArgs),
-    /// Restart one replica immediately, or all replicas of an object one at a time
+    /// Restart a project or a service one replica at a time, or one replica immediately
+    #[command(mut_arg("replica", super::project_by_default))]
     Restart(RestartArgs),
-    /// Change the number of replicas of an object
+    /// Change the number of replicas of a service
     Scale(super::ScaleArgs),
     /// Show the logs of a project, a service or a replica
-    #[command(mut_arg("replica", |it| it.value_name("NAME").help("A project (`shop`), a service (`shop/web`), a replica (`shop/web-1`) or a Docker name")))]
+    #[command(mut_arg("replica", super::project_by_default))]
     Logs(LogsArgs),
     /// Show the steps that the node took to reconcile a replica
     #[command(visible_alias = "debug")]
     Trace(TraceArgs),
     /// Run a command in a container
     Exec(super::ExecArgs),
-    /// Run a one-off command in a new container with an object's variables, volumes and networks
+    /// Run a one-off command in a new container with a service's variables, volumes and networks
     #[command(after_help = "\
 Examples:
-  smrctl run shop/app -- ./manage.py migrate
-  smrctl run -i shop/db -- psql -h db < dump.sql")]
+  smrctl run -e DEBUG=1 app ./manage.py migrate    # from the files of this directory
+  smrctl run shop/db -- psql -h db < dump.sql      # as it is deployed")]
     Run(super::RunArgs),
     /// Copy files between this machine and a container
     Cp(super::CpArgs),
@@ -164,13 +169,29 @@ Examples:
 #[derive(Debug, Args)]
 pub struct SourceArgs {
     /// File, directory, Compose file, pack, pack archive (.tar.gz, .zip), http(s) or oci URL, or
-    /// `-` for standard input
-    #[arg(value_name = "SOURCE", required = true, value_hint = clap::ValueHint::AnyPath)]
+    /// `-` for standard input; by default the Compose project of this directory
+    #[arg(value_name = "SOURCE", value_hint = clap::ValueHint::AnyPath)]
     pub sources: Vec<String>,
     #[command(flatten)]
     pub variables: VariableArgs,
     #[command(flatten)]
     pub flag: FileFlag,
+}
+
+impl SourceArgs {
+    /// Without sources, selects the Compose project of this directory or the nearest one above.
+    pub fn or_project(&mut self) -> Result<(), crate::error::Error> {
+        if self.sources.is_empty() {
+            let dir = super::project_directory().ok_or_else(|| {
+                crate::error::Error::usage(
+                    "neither this directory nor one above it has a Compose file",
+                    "change to the project's directory, or name a file",
+                )
+            })?;
+            self.sources.push(dir.to_string_lossy().into_owned());
+        }
+        Ok(())
+    }
 }
 
 /// Variables of packs and Compose files.
@@ -243,6 +264,9 @@ pub struct ApplyArgs {
     /// Do not ask before a take-over, or before taking away a route, a backup or the like
     #[arg(long, short = 'y')]
     pub yes: bool,
+    /// For a Compose project: also show the states of each replica, and repeat all warnings
+    #[arg(long)]
+    pub verbose: bool,
     #[command(flatten)]
     pub waiting: WaitArgs,
     #[command(flatten)]
@@ -287,7 +311,7 @@ pub struct RemoveArgs {
     /// With `--hand-back`: print the plan, and change nothing
     #[arg(long, requires = "hand_back")]
     pub dry_run: bool,
-    /// Do not ask for confirmation before a hand-back, or before removing a `gitops` object with its application
+    /// Do not ask for confirmation before deleting data, a hand-back, or removing a `gitops` object with its application
     #[arg(long, short = 'y')]
     pub yes: bool,
     /// Also delete the volumes that the files define and those that images declare, with their data
@@ -341,6 +365,9 @@ pub struct PsArgs {
     #[arg(default_value = "containers", value_name = "KIND", value_parser = super::target,
           add = ArgValueCompleter::new(complete::kinds))]
     pub resource: ObjectRef,
+    /// Accepted as in Compose; stopped replicas are always shown
+    #[arg(short, long, hide = true)]
+    pub all: bool,
     #[command(flatten)]
     pub view: ReplicaViewArgs,
 }

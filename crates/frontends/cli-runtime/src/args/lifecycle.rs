@@ -40,13 +40,20 @@ pub struct ReplicaStartArgs {
 Examples:
   smrctl scale shop/web 5 --wait")]
 pub struct ScaleArgs {
-    /// Object: containers/GROUP/NAME, or GROUP/NAME
-    #[arg(value_name = "OBJECT", value_parser = super::target,
+    /// The service, as GROUP/NAME, or as NAME in its project's directory; `=REPLICAS` may follow
+    #[arg(value_name = "SERVICE", value_parser = scaled_service,
           add = clap_complete::ArgValueCompleter::new(crate::complete::resources))]
-    pub object: smr_model::ObjectRef,
+    pub service: (smr_model::ObjectRef, Option<u32>),
     /// Number of replicas
     #[arg(value_name = "REPLICAS")]
-    pub replicas: u32,
+    pub replicas: Option<u32>,
     #[command(flatten)]
     pub waiting: WaitArgs,
+}
+
+/// Parses `shop/web`, or `web=3` as in Compose.
+fn scaled_service(text: &str) -> Result<(smr_model::ObjectRef, Option<u32>), String> {
+    let Some((name, count)) = text.split_once('=') else { return Ok((super::target(text)?, None)) };
+    let count = count.parse().map_err(|_| format!("`{count}` is not a number of replicas"))?;
+    Ok((super::target(name)?, Some(count)))
 }

@@ -33,7 +33,7 @@ pub struct OperationArg {
 #[derive(Debug, Args)]
 pub struct VolumeJobArgs {
     /// A project, or `GROUP/NAME` of an object with `backup`
-    #[arg(value_name = "OBJECT", value_parser = super::expand_dot)]
+    #[arg(value_name = "OBJECT", default_value = ".", value_parser = super::expand_dot)]
     pub object: String,
     /// Show the progress until it ends, and fail if it fails
     #[arg(long)]
@@ -44,7 +44,7 @@ pub struct VolumeJobArgs {
 #[derive(Debug, Args)]
 pub struct VolumeSnapshotsArgs {
     /// A project, or `GROUP/NAME` of an object with `backup`
-    #[arg(value_name = "OBJECT", value_parser = super::expand_dot)]
+    #[arg(value_name = "OBJECT", default_value = ".", value_parser = super::expand_dot)]
     pub object: String,
     /// List those of this other project or `GROUP/NAME` in the same target
     #[arg(long, value_name = "OBJECT", value_parser = super::expand_dot)]

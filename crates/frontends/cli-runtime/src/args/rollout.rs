@@ -13,8 +13,10 @@ pub enum RolloutCommand {
         after_help = "Examples:\n  smrctl rollout status containers/shop/web\n  smrctl rollout status \
         containers/shop/web --wait     # exits with 1 if it stops or rolls back"
     )]
+    #[command(mut_arg("resource", super::project_by_default))]
     Status(RolloutStatusArgs),
     /// List previous definitions, or the releases of a project
+    #[command(mut_arg("resource", super::project_by_default))]
     History(RolloutViewArgs),
     /// Pause a rollout; no further replicas are updated
     Pause(ResourceArg),
@@ -39,14 +41,16 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  smrctl rollback containers/shop/web --wait
-  smrctl rollback shop --dry-run            # the services that the last apply of `shop` changed")]
+  smrctl rollback --wait            # the project of this directory
+  smrctl rollback shop --to 7       # as `smrctl rollout history shop` lists it
+  smrctl rollback shop/web --dry-run")]
 pub struct RollbackArgs {
-    /// An object as containers/GROUP/NAME or GROUP/NAME, or the name of a project or group
-    #[arg(value_name = "OBJECT|PROJECT", required = true, value_parser = super::expand_dot)]
+    /// A project or group, or a service as GROUP/NAME; by default the project of this directory
+    #[arg(value_name = "PROJECT|SERVICE", default_value = ".", hide_default_value = true, value_parser = super::expand_dot)]
     pub targets: Vec<String>,
-    /// Generation to return to, as shown by `rollout history`; defaults to the last good release
-    #[arg(long, value_name = "GENERATION")]
+    /// Release of a project or generation of a service, as shown by `rollout history`; defaults to the last
+    /// good one
+    #[arg(long, value_name = "NUMBER")]
     pub to: Option<u64>,
     /// Show the values of variables even if the output is not a terminal
     #[arg(long)]

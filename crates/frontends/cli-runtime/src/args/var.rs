@@ -28,7 +28,7 @@ Examples:
 #[derive(Debug, Args)]
 pub struct VarSetArgs {
     /// Name of the Compose project; it need not be deployed yet
-    #[arg(value_name = "PROJECT")]
+    #[arg(value_name = "PROJECT", value_parser = super::project_name)]
     pub project: String,
     /// Name of the variable; with `--generate` also several
     #[arg(value_name = "NAME", required_unless_present = "from_file")]
@@ -49,8 +49,8 @@ pub struct VarSetArgs {
 /// Arguments of `var ls`.
 #[derive(Debug, Args)]
 pub struct VarListArgs {
-    /// Name of the Compose project
-    #[arg(value_name = "PROJECT")]
+    /// Name of the Compose project; by default that of this directory
+    #[arg(value_name = "PROJECT", value_parser = super::project_name, default_value = ".", hide_default_value = true)]
     pub project: String,
     #[command(flatten)]
     pub output: OutputArg,
@@ -60,7 +60,7 @@ pub struct VarListArgs {
 #[derive(Debug, Args)]
 pub struct VarRemoveArgs {
     /// Name of the Compose project
-    #[arg(value_name = "PROJECT")]
+    #[arg(value_name = "PROJECT", value_parser = super::project_name)]
     pub project: String,
     /// Names of the variables
     #[arg(value_name = "NAME", required = true)]

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use smr_model::{ObjectKey, PortMapping, ReasonCode, ReplicaState, ReplicaStatus, natural_cmp};
+use smr_model::{
+    ObjectKey, PortMapping, ReasonCode, ReplicaState, ReplicaStatus, natural_cmp, vocabulary,
+};
 use smr_wire::Image;
 
 use super::{CellColour, Table, age};
@@ -66,13 +68,20 @@ pub fn replica_table(
 
 /// Returns the table of `ps PROJECT`.
 pub fn project_table(replicas: &[ReplicaStatus], now: Timestamp) -> Table {
-    let mut table = Table::new(["RESOURCE", "NODE", "STATE", "RESTARTS", "IMAGE", "PORTS"]);
+    let mut table = Table::new(["REPLICA", "NODE", "STATE", "RESTARTS", "IMAGE", "PORTS"]);
     let plain = |text| (or_dash(text), CellColour::Plain);
     for it in replicas {
+        let name = if it.docker_name.is_empty() {
+            vocabulary::replica(&it.key)
+        } else {
+            it.docker_name.clone()
+        };
+        let state =
+            smr_state(it, now).replacen(it.shown_state(), &vocabulary::state(it.shown_state()), 1);
         table.row([
-            plain(it.key.to_string()),
+            plain(name),
             plain(it.node.clone()),
-            (smr_state(it, now), replica_colour(it)),
+            (state, replica_colour(it)),
             plain(it.restarts.to_string()),
             plain(it.image.clone()),
             plain(ports(it)),

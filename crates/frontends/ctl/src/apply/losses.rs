@@ -6,7 +6,10 @@ use smr_wire::{ApplyResponse, Code};
 /// Prints the losses to standard error.
 pub(super) fn print(settings: &Settings, response: &ApplyResponse) {
     for loss in &response.losses {
-        settings.printer.note(format_args!("loss: {}", loss.message));
+        settings.printer.note(format_args!(
+            "loss: {}",
+            crate::release_plan::reword(&loss.message, &response.releases)
+        ));
     }
 }
 
@@ -20,6 +23,7 @@ pub(super) fn confirm(settings: &Settings, preview: &ApplyResponse) -> Result<St
     }
 
     if !preview.losses.is_empty() || !preview.displaced.is_empty() {
+        settings.name_context();
         prompt::confirm(settings.printer, "Apply anyway?")?;
     }
     Ok(preview.confirmation.clone())

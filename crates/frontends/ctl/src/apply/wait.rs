@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use smr_cli_runtime::{args::WaitArgs, error::Error, settings::Settings};
+use smr_cli_runtime::{args::ApplyArgs, error::Error, settings::Settings};
 use smr_client::Client;
 use smr_model::{Kind, ObjectKey};
 use smr_wire::{ApiError, ApplyAction, ApplyResponse, Code};
@@ -16,16 +16,18 @@ pub(super) async fn run(
     client: &Client,
     body: &Body,
     response: &ApplyResponse,
-    args: &WaitArgs,
+    args: &ApplyArgs,
 ) -> Result<(), Error> {
     let waiting = until_served(settings, client, body, response, args);
     if response.releases.is_empty() {
-        return waiting.await.map_err(|error| waiting::with_total_timeout(error, args.timeout.0));
+        return waiting
+            .await
+            .map_err(|error| waiting::with_total_timeout(error, args.waiting.timeout.0));
     }
 
     let error = tokio::select! {
         outcome = waiting => match outcome {
-            Err(error @ Error::WaitTimeout { .. }) => waiting::with_total_timeout(error, args.timeout.0),
+            Err(error @ Error::WaitTimeout { .. }) => waiting::with_total_timeout(error, args.waiting.timeout.0),
             outcome => return outcome,
         },
         Ok(()) = tokio::signal::ctrl_c() => ApiError::new(Code::Conflict, "the wait was interrupted").into(),
@@ -50,11 +52,11 @@ async fn until_served(
     client: &Client,
     body: &Body,
     response: &ApplyResponse,
-    args: &WaitArgs,
+    args: &ApplyArgs,
 ) -> Result<(), Error> {
     let started = Instant::now();
-    let remaining = || args.timeout.0.saturating_sub(started.elapsed());
-    let monitor = args.monitor.map(|monitor| monitor.0);
+    let remaining = || args.waiting.timeout.0.saturating_sub(started.elapsed());
+    let monitor = args.waiting.monitor.map(|monitor| monitor.0);
 
     let all = || response.results.iter().chain(&response.followers);
     let applied: Vec<&ObjectKey> = response.results.iter().map(|result| &result.key).collect();
@@ -67,7 +69,9 @@ async fn until_served(
     let existing: Vec<_> = existing.map(|result| (result.key.clone(), result.generation)).collect();
     let wait = ReadinessWait::new(all().map(|result| (result.key.clone(), result.generation)))
         .monitoring(written(), monitor)
-        .of_releases(response.releases.clone(), body.project.is_some());
+        .of_releases(response.releases.clone(), body.project.is_some())
+        .in_project_words()
+        .with_replica_lines(args.verbose);
     waiting::ready(settings, client, wait, &existing, remaining()).await?;
 
     for key in applied.iter().filter(|key| key.kind == Kind::Gitops) {
@@ -78,7 +82,13 @@ async fn until_served(
     let synced = crate::volume::files::wait_until_synced(client, &stored, remaining()).await?;
 
     let addresses = published_addresses(client, &applied, body.is_project).await?;
-    print_replica_warnings(settings, client, written().chain(&synced).collect()).await?;
+    print_replica_warnings(
+        settings,
+        client,
+        written().chain(&synced).collect(),
+        &response.releases,
+    )
+    .await?;
     for line in addresses {
         settings.printer.note(line);
     }

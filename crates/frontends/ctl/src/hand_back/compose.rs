@@ -328,6 +328,7 @@ fn apply_again(args: RemoveArgs) -> ApplyArgs {
         remove_orphans: false,
         take_over: false,
         yes: false,
+        verbose: false,
         waiting: WaitArgs { wait: true, timeout: args.timeout, monitor: None },
         output: OutputArg { output: Output::Table },
     }

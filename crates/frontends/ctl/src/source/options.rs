@@ -28,6 +28,10 @@ pub(crate) struct ReadOptions {
     pub home: PathBuf,
     /// How to connect to the registries of `oci://` sources.
     pub registry: RegistryArgs,
+    /// Where to remember harmless warnings, if they are not to be repeated.
+    pub known_warnings: Option<PathBuf>,
+    /// Whether warnings do not matter, because the files only identify a project.
+    pub is_quiet: bool,
     /// The cluster whose stored variables Compose projects get.
     cluster: Option<Client>,
 }
@@ -54,6 +58,8 @@ impl ReadOptions {
                 ca: variables.ca.clone(),
                 plain_http: variables.plain_http,
             },
+            known_warnings: None,
+            is_quiet: false,
             cluster: None,
         })
     }

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use serde::Serialize;
 use smr_model::{
-    Availability, Event, Health, Kind, ObjectKey, ProblemScope, ProblemSubject, ReplicaStatus,
-    ServiceKey, Serving, docker_names::GROUP,
+    Availability, Event, Health, Kind, ObjectKey, ProblemScope, ProblemSubject, ProjectRelease,
+    ReplicaStatus, ServiceKey, Serving, docker_names::GROUP,
 };
 use smr_wire::{
-    Alert, CopyView, NodeView, Object, PastUsage, ProjectSurvival, RouteView, SurvivalRisk,
-    VolumeView,
+    Alert, AppliedRelease, CopyView, NodeView, Object, PastUsage, ProjectSurvival, RouteView,
+    SurvivalRisk, VolumeView,
 };
 
 use super::recovery::way_back;
@@ -49,12 +49,19 @@ pub(super) struct Facts {
     pub(super) copies: Vec<CopyView>,
     pub(super) events: Vec<Event>,
     pub(super) errors: PastUsage,
+    /// The newest release of each Compose project.
+    pub(super) releases: Vec<AppliedRelease>,
+    /// The releases of the selected project, newest first.
+    pub(super) history: Vec<ProjectRelease>,
     pub(super) survival: Vec<ProjectSurvival>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Report {
+    /// The newest release of each Compose project.
+    #[serde(skip)]
+    pub(super) releases: Vec<AppliedRelease>,
     pub(super) problems: Vec<Problem>,
     pub(super) recent: Vec<Incident>,
     /// The projects, or the services of one.
@@ -111,6 +118,8 @@ pub(super) struct Incident {
     pub(super) count: usize,
     #[serde(rename = "failure")]
     pub(super) is_trouble: bool,
+    #[serde(skip)]
+    pub(super) is_of_step: bool,
 }
 
 #[derive(Default, Serialize)]
@@ -122,6 +131,11 @@ pub(super) struct Item {
     #[serde(skip)]
     pub(super) idle: &'static str,
     pub(super) release: String,
+    /// The release of its Compose project that has last changed it.
+    #[serde(rename = "projectRelease", skip_serializing_if = "Option::is_none")]
+    pub(super) project_release: Option<u64>,
+    #[serde(skip)]
+    pub(super) is_step: bool,
     pub(super) changed: Timestamp,
     pub(super) urls: Vec<String>,
 }
@@ -156,6 +170,7 @@ impl Report {
         }
         let unprotected = facts.volumes.iter().filter(|it| {
             view.includes(&it.group, &it.replica)
+                && !view.is_step(&it.group, &it.replica)
                 && it.backup.as_ref().is_none_or(|it| it.last.is_none())
         });
         let without_backup: BTreeSet<_> =
@@ -176,6 +191,7 @@ impl Report {
             ));
         }
         Self {
+            releases: facts.releases.clone(),
             problems,
             recent: view.recent(),
             items,
@@ -190,6 +206,15 @@ impl Report {
             unnotified: facts.unnotified.clone(),
             is_unknown,
         }
+    }
+
+    /// Returns the newest release of the Compose project that a problem is about.
+    pub(super) fn release_of(&self, subject: &ProblemSubject) -> Option<&AppliedRelease> {
+        let (ProblemScope::Object { group, .. } | ProblemScope::Project(group)) = subject.scope()
+        else {
+            return None;
+        };
+        self.releases.iter().find(|it| it.group == group)
     }
 }
 
@@ -213,6 +238,21 @@ impl View<'_> {
             .get(&(group, name.to_owned()))
             .cloned()
             .unwrap_or_else(|| format!("{group}/{name}"))
+    }
+
+    /// Returns whether an object, or a replica by its generated name, is a step.
+    fn is_step(&self, group: &str, name: &str) -> bool {
+        let service = self.service(group, name);
+        let name = service.split_once('/').map_or(name, |(_, name)| name);
+        self.facts.releases.iter().any(|it| it.group == group && it.steps.contains(name))
+    }
+
+    /// Returns the release of its project that has last changed a service, or without a selection any.
+    fn project_release(&self, key: &ObjectKey) -> Option<u64> {
+        let newest = self.facts.releases.iter().find(|it| it.group == key.group)?;
+        let history = &self.facts.history;
+        let last = history.iter().find(|it| it.changed.contains(&key.name)).or(history.last());
+        Some(last.map_or(newest.number, |it| it.number))
     }
 
     fn survival(&self) -> Vec<ProjectSurvival> {
@@ -337,6 +377,7 @@ impl View<'_> {
                 last: *time,
                 count: 0,
                 is_trouble,
+                is_of_step: self.is_step(&object.group, &object.name),
             });
             (known.text, known.last, known.count) = (text, *time, known.count + 1);
         }
@@ -373,6 +414,7 @@ impl View<'_> {
                 last,
                 count: 1,
                 is_trouble: true,
+                is_of_step: false,
             })
         });
         errors.collect()
@@ -393,6 +435,8 @@ impl View<'_> {
             let item = items.entry(name_of(key)).or_insert_with_key(|name| Item {
                 name: name.clone(),
                 idle: "0/0",
+                project_release: self.project_release(key),
+                is_step: self.selection.is_some() && self.is_step(&key.group, &key.name),
                 ..Item::default()
             });
             // Of those that changed together, a service comes before its steps.
@@ -409,6 +453,7 @@ impl View<'_> {
         for replica in &self.facts.replicas {
             let Some(item) = items.get_mut(&name_of(&replica.key.object())) else { continue };
             match replica.reported_serving_state(self.facts.now) {
+                _ if !item.is_step && self.is_step(&replica.key.group, &replica.key.name) => {}
                 Serving::Finished | Serving::Stopped => item.idle = replica.state.as_str(),
                 Serving::Yes => (item.ready, item.wanted) = (item.ready + 1, item.wanted + 1),
                 Serving::Starting
@@ -430,7 +475,7 @@ impl View<'_> {
 fn incident_text(Event { kind, message, .. }: &Event) -> String {
     let word = kind.trim_start_matches("node_").replace('_', " ");
     if kind == "node_started" {
-        "smr started, perhaps after a reboot".to_owned()
+        "smr started".to_owned()
     } else if message.is_empty() {
         word
     } else if message.contains(&word) || kind == "dead" {

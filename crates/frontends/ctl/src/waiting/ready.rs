@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use jiff::Timestamp;
 use smr_cli_runtime::{
     error::{Error, count},
-    output::{Printer, age},
+    output::{Printer, age, wrap_for_stderr},
     settings::Settings,
 };
 use smr_client::Client;
@@ -16,10 +16,11 @@ use tokio::time::{timeout, timeout_at};
 
 use super::{
     Screen, Watch, WatchUpdate,
+    services::{self, Board},
     step_output::StepOutput,
-    verdicts::{Ending, Verdicts, broken_error, stop_error},
+    verdicts::{Ending, Verdicts, broken_error, held, stop_error},
 };
-use crate::wait_state::{ReadinessWait, line};
+use crate::wait_state::ReadinessWait;
 
 /// The limits for the log that is shown after a failure.
 const LOG_LINES: u64 = 20;
@@ -40,8 +41,11 @@ struct Display<'a> {
     client: &'a Client,
     screen: Screen,
     steps: StepOutput<'a>,
-    /// What the services wait for now, and all such lines that were printed.
-    blockers: Vec<String>,
+    board: Board,
+    verdicts: Vec<ServiceVerdict>,
+    /// A line for each replica that has yet to go.
+    surplus: Vec<String>,
+    /// The lines about what is waited for that were printed.
     noted_blockers: BTreeSet<String>,
 }
 
@@ -62,10 +66,15 @@ pub(crate) async fn ready(
 
     let mut display = Display::new(client, printer);
     let ending = timeout_at(deadline, follow(&mut wait, changed, &mut display)).await;
-    display.finish().await;
+    if let Ok(Ok(Ending::Stopped(_))) = &ending {
+        // A verdict can be ahead of the watch.
+        let statuses = client.replicas(&ReplicaQuery::default()).await;
+        wait.refresh(statuses.into_iter().flat_map(|list| list.items));
+    }
+    display.finish(&wait, matches!(ending, Ok(Ok(Ending::Ready | Ending::Monitored)))).await;
 
     let outcome = match ending {
-        Ok(Ok(ending)) => conclude(printer, client, &mut wait, ending).await.map(Some),
+        Ok(Ok(ending)) => conclude(&display, &wait, ending).await.map(Some),
         Ok(Err(error)) => Err(error),
         Err(_) => Ok(None),
     };
@@ -73,7 +82,7 @@ pub(crate) async fn ready(
         outcome.ok_or_else(|| Error::WaitTimeout {
             what: "ready".to_owned(),
             seconds: limit.as_secs(),
-            missing: [wait.missing(), display.blockers.clone()].concat(),
+            missing: [wait.missing(), display.blockers(&wait)].concat(),
         })
     });
 
@@ -96,7 +105,7 @@ async fn follow(
     // As streams, the two keep their requests in flight while the other one delivers.
     let answers = futures_util::stream::unfold(verdicts, async |mut verdicts| {
         let ending = verdicts.next().await;
-        Some(((ending, verdicts.blockers(), verdicts.warnings()), verdicts))
+        Some(((ending, verdicts.items(), verdicts.surplus(), verdicts.warnings()), verdicts))
     });
     let updates = futures_util::stream::unfold(
         Watch::new(client, display.screen.printer),
@@ -113,9 +122,9 @@ async fn follow(
         }
 
         tokio::select! {
-            Some((end, blockers, warnings)) = answers.next(), if ending.is_none() => {
+            Some((end, items, surplus, warnings)) = answers.next(), if ending.is_none() => {
                 ending = end?;
-                display.set_blockers(blockers);
+                (display.verdicts, display.surplus) = (items, surplus);
                 if ending.is_some() {
                     display.print(&warnings);
                 }
@@ -137,9 +146,8 @@ async fn follow(
 
 /// Turns the ending into the result of the wait.
 async fn conclude(
-    printer: Printer,
-    client: &Client,
-    wait: &mut ReadinessWait,
+    display: &Display<'_>,
+    wait: &ReadinessWait,
     ending: Ending,
 ) -> Result<WaitOutcome, Error> {
     match ending {
@@ -149,34 +157,37 @@ async fn conclude(
         Ending::Broken(replicas) => {
             let is_changed = |key: ObjectKey| wait.wanted.get(&key).is_some_and(|it| it.is_changed);
             if !replicas.iter().any(|replica| is_changed(replica.key.object())) {
-                printer.note("note: the release itself is ready, but a service that it has not changed does not work");
+                display.screen.note("note: the release itself is ready, but a service that it has not changed does not work");
             }
-            Err(broken_error(&replicas))
+            Err(broken_error(&replicas, |line| wait.reword(line)))
         }
-        Ending::Stopped(verdict) => {
-            // A verdict can be ahead of the watch.
-            let statuses = client.replicas(&ReplicaQuery::default()).await;
-            wait.refresh(statuses.into_iter().flat_map(|list| list.items));
-            Err(failure(wait, verdict))
-        }
+        Ending::Stopped(verdict) => Err(failure(display, wait, verdict).await),
     }
 }
 
 /// Prefers the replicas that have failed to the services that wait for them.
-fn failure(wait: &ReadinessWait, verdict: ServiceVerdict) -> Error {
-    let failed = wait.failed();
-
-    if verdict.status.state != ReleaseState::Failed || failed.is_empty() {
-        return stop_error(verdict);
-    }
+async fn failure(
+    display: &Display<'_>,
+    wait: &ReadinessWait,
+    mut verdict: ServiceVerdict,
+) -> Error {
+    let (failed, state) = (wait.failed(), verdict.status.state);
 
     // A first deploy has no rollout, and nothing to return to. A job is not meant to serve.
     let mut own = wait.current().filter(|replica| replica.key.object() == verdict.key).peekable();
-    let is_down = verdict.rollout.is_some()
+    let is_down = state == ReleaseState::Failed
+        && verdict.rollout.is_some()
         && own.peek().is_some_and(|first| first.state != ReplicaState::Failed)
         && own.all(|replica| !replica.may_serve());
 
-    if is_down {
+    let has_failed = matches!(state, ReleaseState::Failed | ReleaseState::RolledBack);
+    if has_failed && wait.has_project_words && wait.release_of(&verdict.key.group).is_some() {
+        let history = display.client.project(&verdict.key.group).await.unwrap_or_default().releases;
+        services::failure(wait, &display.verdicts, &verdict, is_down, &history)
+    } else if state != ReleaseState::Failed || failed.is_empty() {
+        verdict.status.message = wait.reword(&verdict.status.message);
+        stop_error(verdict)
+    } else if is_down {
         Error::ServiceDown { service: verdict.key.short(), failed }
     } else {
         Error::ReplicasFailed { failed }
@@ -192,12 +203,11 @@ async fn explain_failure(
     let Some(replica) = wait.first_failing() else { return };
 
     if !steps.has_shown(&replica.key)
-        && timeout(LOG_TIMEOUT, print_last_lines(printer, client, replica)).await.is_err()
+        && timeout(LOG_TIMEOUT, print_last_lines(printer, client, wait, replica)).await.is_err()
     {
-        printer.note(format_args!(
-            "note: the log did not arrive in time; run `smrctl logs {}`",
-            replica.key
-        ));
+        let note =
+            format!("note: the log did not arrive in time; run `smrctl logs {}`", replica.key);
+        printer.note(wait.reword(&note));
     }
 
     if replica.state == ReplicaState::Failed && wait.is_new_step(replica) {
@@ -216,12 +226,20 @@ fn print_outcome(printer: Printer, wait: &ReadinessWait, outcome: WaitOutcome, s
         );
     }
     for key in wait.stopped() {
-        printer
-            .note(format_args!("warning: `{key}` stays stopped; `smrctl start {key}` starts it"));
+        printer.note(
+            wait.reword(&format!("warning: `{key}` stays stopped; `smrctl start {key}` starts it")),
+        );
     }
 
     let elapsed = age(started, Timestamp::now());
-    printer.note(match outcome {
+    printer.note(wait.reword(&match outcome {
+        WaitOutcome::Ready | WaitOutcome::Monitored if wait.has_project_words => {
+            let has_changed = wait.wanted.values().any(|it| it.is_changed);
+            match wait.releases() {
+                [only] if has_changed => format!("\nRelease {} is ready after {elapsed}", only.number),
+                _ => format!("All services are ready after {elapsed}"),
+            }
+        }
         WaitOutcome::Ready | WaitOutcome::Monitored => {
             let stopped = wait.current().filter(|it| it.state == ReplicaState::Stopped).count();
             let ready = wait.counts().1.saturating_sub(stopped);
@@ -231,7 +249,7 @@ fn print_outcome(printer: Printer, wait: &ReadinessWait, outcome: WaitOutcome, s
             "{key}: canary replicas updated after {elapsed}; run `smrctl rollout promote {key}` to continue or `smrctl \
              rollout undo {key}` to roll back"
         ),
-    });
+    }));
 }
 
 impl<'a> Display<'a> {
@@ -240,53 +258,85 @@ impl<'a> Display<'a> {
             client,
             screen: Screen::new(printer),
             steps: StepOutput::default(),
-            blockers: Vec::new(),
+            board: Board::default(),
+            verdicts: Vec::new(),
+            surplus: Vec::new(),
             noted_blockers: BTreeSet::new(),
         }
     }
 
     fn show_replica(&mut self, replica: &ReplicaStatus, wait: &ReadinessWait) {
-        if !self.screen.redraws {
-            self.screen.note(&line(replica));
+        if wait.has_project_words && wait.is_verbose {
+            self.screen.note(&format!("    {}", wait.describe(replica)));
+        } else if !wait.has_project_words && !self.screen.redraws {
+            self.screen.note(&wait.describe(replica));
         }
         if wait.is_new_step(replica) {
             self.steps.follow(self.client, replica);
         }
     }
 
-    fn set_blockers(&mut self, blockers: Vec<String>) {
-        for blocker in blockers.iter().filter(|_| !self.screen.redraws) {
-            if self.noted_blockers.insert(blocker.clone()) {
-                self.screen.note(blocker);
-            }
-        }
-        self.blockers = blockers;
+    /// Returns what the services wait for now.
+    fn blockers(&self, wait: &ReadinessWait) -> Vec<String> {
+        held(&self.verdicts).chain(self.surplus.clone()).map(|it| wait.reword(&it)).collect()
     }
 
     /// Prints lines that stay above the progress.
-    fn print(&mut self, lines: &[String]) {
-        self.screen.clear();
+    fn print(&self, lines: &[String]) {
         for line in lines {
             self.screen.note(line);
         }
     }
 
     fn redraw(&mut self, wait: &ReadinessWait) {
-        if self.screen.redraws {
+        let now = Timestamp::now();
+        // The line of a service says what it waits for.
+        let (news, blockers) = match wait.has_project_words {
+            true if !wait.synced => return,
+            true => {
+                let surplus = self.surplus.iter().map(|it| format!("    {}", wait.reword(it)));
+                (self.board.update(wait, &self.verdicts, now), surplus.collect())
+            }
+            false => (Vec::new(), self.blockers(wait)),
+        };
+
+        if !self.screen.redraws {
+            self.print(&news);
+            for blocker in blockers.iter().filter(|it| self.noted_blockers.insert((*it).clone())) {
+                self.screen.note(blocker);
+            }
+        } else if wait.has_project_words {
+            self.screen.draw(&[self.board.lines(wait, now), blockers].concat());
+        } else {
             let (done, wanted) = wait.counts();
             let progress = format!("{done} of {} ready", count(wanted, "replica"));
-            self.screen.draw(&[wait.missing(), self.blockers.clone(), vec![progress]].concat());
+            self.screen.draw(&[wait.missing(), blockers, vec![progress]].concat());
         }
     }
 
-    async fn finish(&mut self) {
+    /// Prints the last lines of the steps, and how each service has ended.
+    async fn finish(&mut self, wait: &ReadinessWait, has_succeeded: bool) {
         let last = self.steps.drain().await;
         self.print(&last);
+        self.redraw(wait);
+        self.screen.clear();
+
+        let now = Timestamp::now();
+        let news = if has_succeeded { self.board.complete(wait, now) } else { Vec::new() };
+        let lines = if self.screen.redraws { self.board.lines(wait, now) } else { news };
+        for line in lines {
+            self.screen.printer.note(wrap_for_stderr(&line.replace('\n', " "), 6));
+        }
     }
 }
 
 /// Prints the end of a replica's log. After a crash, that is in its previous container.
-async fn print_last_lines(printer: Printer, client: &Client, replica: &ReplicaStatus) {
+async fn print_last_lines(
+    printer: Printer,
+    client: &Client,
+    wait: &ReadinessWait,
+    replica: &ReplicaStatus,
+) {
     let container = (replica.state == ReplicaState::InitFailed).then(|| "init".to_owned());
     let has_crashed = replica.quick_deaths > 0;
     for previous in [true, false].into_iter().filter(|previous| has_crashed || !previous) {
@@ -308,7 +358,7 @@ async fn print_last_lines(printer: Printer, client: &Client, replica: &ReplicaSt
             log.extend_from_slice(&chunk.bytes);
         }
         if !log.is_empty() {
-            printer.note(format_args!("the log of {} ends with:", replica.key));
+            printer.note(wait.reword(&format!("the log of {} ends with:", replica.key)));
             for line in String::from_utf8_lossy(&log).lines() {
                 // A terminal would obey escape sequences.
                 printer.note(format_args!("  | {:.500}", line.replace(char::is_control, " ")));

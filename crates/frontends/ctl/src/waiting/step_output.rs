@@ -7,7 +7,7 @@ use futures_util::{
     stream::{self, LocalBoxStream, SelectAll},
 };
 use smr_client::Client;
-use smr_model::{ReplicaKey, ReplicaState, ReplicaStatus};
+use smr_model::{ReplicaKey, ReplicaState, ReplicaStatus, vocabulary};
 use smr_wire::LogQuery;
 
 /// Output without a line end is shown once it is this long.
@@ -81,7 +81,8 @@ impl<'a> StepOutput<'a> {
     }
 
     fn label(&mut self, (step, lines): (ReplicaKey, Vec<String>)) -> Vec<String> {
-        let labelled: Vec<_> = lines.iter().map(|line| format!("{} | {line}", step.name)).collect();
+        let name = vocabulary::step(&step.name);
+        let labelled: Vec<_> = lines.iter().map(|line| format!("    {name} | {line}")).collect();
         if !labelled.is_empty() {
             self.shown.insert(step);
         }

@@ -157,26 +157,28 @@ impl<'a> Verdicts<'a> {
         }
     }
 
-    /// Returns a line for each service that waits for another one, and for each replica that has yet to go.
-    pub(super) fn blockers(&self) -> Vec<String> {
-        let items = self.latest.items.iter();
-        let held = items.filter(|item| {
-            item.status.state == ReleaseState::Progressing && !item.status.message.is_empty()
-        });
-        let held = held.map(|item| format!("{}: {}", item.key, item.status.message));
+    pub(super) fn items(&self) -> Vec<ServiceVerdict> {
+        self.latest.items.clone()
+    }
 
-        let surplus = self
-            .latest
-            .leftovers
-            .iter()
-            .map(|it| format!("waiting for the removal of {}", it.status.message));
-        held.chain(surplus).collect()
+    /// Returns a line for each replica that has yet to go.
+    pub(super) fn surplus(&self) -> Vec<String> {
+        let leftovers = self.latest.leftovers.iter();
+        leftovers.map(|it| format!("waiting for the removal of {}", it.status.message)).collect()
     }
 
     /// Returns a warning for each replica that has to go, but whose node is down.
     pub(super) fn warnings(&self) -> Vec<String> {
         self.latest.unreachable.iter().map(|replica| format!("warning: {replica}")).collect()
     }
+}
+
+/// Returns a line for each service that waits for another one.
+pub(super) fn held(items: &[ServiceVerdict]) -> impl Iterator<Item = String> {
+    let held = items.iter().filter(|item| {
+        item.status.state == ReleaseState::Progressing && !item.status.message.is_empty()
+    });
+    held.map(|item| format!("{}: {}", item.key, item.status.message))
 }
 
 /// Waits, without showing progress, until the current generation of a service works.
@@ -196,7 +198,9 @@ pub(crate) async fn until_working(
                 None => {}
                 Some(Ending::Ready | Ending::Monitored | Ending::Canary(_)) => return Ok(()),
                 Some(Ending::Stopped(verdict)) => return Err(stop_error(verdict)),
-                Some(Ending::Broken(replicas)) => return Err(broken_error(&replicas)),
+                Some(Ending::Broken(replicas)) => {
+                    return Err(broken_error(&replicas, str::to_owned));
+                }
             }
         }
     };
@@ -221,8 +225,8 @@ pub(crate) async fn require_surplus_stopped(client: &Client, key: ObjectKey) -> 
 }
 
 /// Returns the error for replicas that have become ready, and do not work now.
-pub(super) fn broken_error(replicas: &[BrokenReplica]) -> Error {
-    let lines = replicas.iter().map(|it| format!("{}: {}", it.key, it.reason.message));
+pub(super) fn broken_error(replicas: &[BrokenReplica], reword: impl Fn(&str) -> String) -> Error {
+    let lines = replicas.iter().map(|it| reword(&format!("{}: {}", it.key, it.reason.message)));
     Error::ReplicasFailed { failed: lines.collect() }
 }
 

@@ -1,6 +1,7 @@
 // A project: its problems, services, releases, logs, the last day, volumes and jobs.
 
 import { h } from "../dom.js";
+import { stepOf } from "../model.js";
 import { link, to } from "../parts.js";
 import { needRow } from "../problems.js";
 import { prose } from "../prose.js";
@@ -34,7 +35,7 @@ export function project({ name = "", query }, known) {
   const { state, ready, urls, nodes } = summary(name, works, known);
   const placement = h("span", null, `${ready} ready`, nodes.length > 0 && [" on ", nodes]);
   const problems = known.needs.filter((need) => concerns(need, name, works));
-  const services = workloadTable("Services", works, known);
+  const services = workloadTable("Services", works.filter((work) => !stepOf(work.object)), known);
   // The containers of Docker clients share one group, whichever project they name. The cluster
   // has no releases of them, and a rollback of that group would change other projects.
   const group = name.replaceAll("_", "-").replace(/^-+|-+$/g, "");

@@ -1,7 +1,7 @@
 // The list of projects, with their states and URLs.
 
 import { h } from "../dom.js";
-import { matches, workloadState, worst } from "../model.js";
+import { matches, stepOf, workloadState, worst } from "../model.js";
 import { ago, command, find, nodeLinks, nothing, pill, table, to } from "../parts.js";
 import { listensAt, publishedPorts, routeUrl } from "../published.js";
 import { routeLink } from "./routes.js";
@@ -33,7 +33,7 @@ export function projects({ query }, known) {
   const all = summaries(known);
   if (all.length === 0) {
     const text = h("p", null, "No projects yet. Deploy a Compose file:");
-    const apply = command("smrctl apply compose.yaml --wait");
+    const apply = command("smrctl up");
     return [heading, h("div", { class: "first" }, text, apply)];
   }
   const found = all.filter(({ name }) => matches(query.find ?? "", name));
@@ -76,10 +76,13 @@ export function summaries(known) {
 }
 
 /** @param {Workload[]} works */
-export const countReady = (works) => ({
-  ready: works.reduce((total, work) => total + work.ready, 0),
-  wanted: works.reduce((total, work) => total + work.wanted, 0),
-});
+export function countReady(works) {
+  const services = works.filter((work) => !stepOf(work.object));
+  return {
+    ready: services.reduce((total, work) => total + work.ready, 0),
+    wanted: services.reduce((total, work) => total + work.wanted, 0),
+  };
+}
 
 /**
  * @param {string} name

@@ -2,7 +2,7 @@
 
 import { now, question } from "../dialog.js";
 import { h } from "../dom.js";
-import { brief } from "../model.js";
+import { brief, stepOf } from "../model.js";
 import { ago, answered, button, field, nameList, pill, table } from "../parts.js";
 import { prose } from "../prose.js";
 import { api, may } from "../session.js";
@@ -13,6 +13,7 @@ const COLUMNS = [
   { title: "State", width: "minmax(0,2fr)" },
   { title: "Changed", width: "minmax(0,1.5fr)" },
   { title: "Applied", width: "minmax(0,1.5fr)" },
+  { title: "Actions", width: "6rem" },
 ];
 
 /**
@@ -31,8 +32,8 @@ export function releases(name, works) {
   const answer = ask(`projects/${encodeURIComponent(group)}`, `${revisions} ${every(5)}`);
   // A group that no Compose file has created has no releases, but can be rolled back too.
   const content = answer.error?.code === "not_found"
-    ? releaseTable({})
-    : answered(answer, releaseTable);
+    ? releaseTable(name, {})
+    : answered(answer, (project) => releaseTable(name, project));
   const canRollBack = may("change") && works.some((work) => work.generation > 1);
   const label = `Roll back ${name}`;
   const action = canRollBack && button("Roll back", () => offerRollback(name, group), { label });
@@ -51,34 +52,39 @@ export function releases(name, works) {
 }
 
 /**
- * A rollback or an edit records no release, so the newest release may not be what runs. Names the
+ * An edit or an automatic rollback records no release, so the newest release may not be what runs. Names the
  * services for which it is not.
  * @param {Api.Release | undefined} release
  * @param {import("../model.js").Workload[]} works
  */
 function changesSince(release, works) {
   const names = works
-    .filter((work) => work.generation > (release?.services?.[work.name] ?? Infinity))
+    .filter((work) => !stepOf(work.object) && work.generation > (release?.services?.[work.name] ?? Infinity))
     .map((work) => work.name);
   const text = `Changed or rolled back since release ${release?.number}: `;
   return names.length > 0 && h("p", { key: "since", class: "dim since" }, text, nameList(names));
 }
 
-/** @param {Api.ProjectView} project */
-function releaseTable({ releases: all = [] }) {
+/** @param {string} name @param {Api.ProjectView} project */
+function releaseTable(name, { group = name, releases: all = [] }) {
   if (all.length === 0) {
     return h("div", { class: "empty" }, "No releases. Applying a Compose file records one.");
   }
-  return table("Releases", COLUMNS, all, ({ number, status, changed = [], time, by, commit }) => {
+  return table("Releases", COLUMNS, all, (release) => {
+    const { number, status, changed = [], steps = [], restores, time, by, commit } = release;
+    const rollback = restores ? `rollback to release ${restores}` : restores === 0 && "rollback";
+    const canReturn = may("change") && release !== all[0] && status?.state !== "failed";
+    const label = `Return ${name} to release ${number}`;
     const state = status?.state ?? "progressing";
     const source = commit && [", commit ", h("code", null, commit.slice(0, 7))];
     return {
       key: String(number),
       cells: [
         h("strong", null, `Release ${number}`),
-        [pill(LEVELS[state] ?? "busy", state), " ", prose(status?.message)],
-        nameList(changed),
+        [pill(LEVELS[state] ?? "busy", state), " ", status?.message ? prose(status.message) : rollback],
+        nameList(changed.filter((it) => !steps.includes(it))),
         h("span", { class: "dim" }, ago(time), " ago", by && ` by ${by}`, source),
+        canReturn && button("Return", () => offerRollback(name, group, number), { label }),
       ],
     };
   });
@@ -95,11 +101,14 @@ const requestRollback = (request) =>
  * Shows what a rollback would change, and asks for confirmation.
  * @param {string} name
  * @param {string} group
+ * @param {number} [to] the release; by default the last good one
  */
-const offerRollback = (name, group) => now(async () => {
+const offerRollback = (name, group, to) => now(async () => {
   const projects = [group];
-  const plan = await requestRollback({ projects, dryRun: true });
-  const { results = [], warnings = [], revision } = plan;
+  const plan = await requestRollback({ projects, to, dryRun: true });
+  const { results = [], warnings = [], releases: [release] = [], revision } = plan;
+  const services = results.filter((it) => !release?.steps?.includes(it.key.name));
+  const target = release?.restores ? `release ${release.restores}` : "their last good release";
   const notes = warnings.map((it) => h("p", { class: "notice" }, prose(it.message)));
   if (results.length === 0) {
     question({ title: `Nothing to roll back in ${name}`, effect: () => notes });
@@ -109,23 +118,22 @@ const offerRollback = (name, group) => now(async () => {
     title: `Roll back ${name}?`,
     wide: true,
     effect: () => [
-      h("p", null, "Returns the services that the last apply changed to their last good release."),
-      h("ul", { class: "plan" }, results.map(plannedChange)),
+      h("p", null, `Returns these services to ${target}.`),
+      h("ul", { class: "plan" }, services.map(plannedChange)),
       notes,
     ],
     action: "Roll back",
-    command: () => `smrctl rollback ${group}`,
+    command: () => `smrctl rollback ${group}${to ? ` --to ${to}` : ""}`,
     // Another client may apply a release while the dialog is open. With the plan's revision, the
     // cluster refuses to roll back changes that the user has not seen.
-    run: () => requestRollback({ projects, revision }),
+    run: () => requestRollback({ projects, to, revision }),
   });
 });
 
 /** @param {Api.RollbackResult} result */
-const plannedChange = ({ key, restores, changes }) => h(
+const plannedChange = ({ key, changes }) => h(
   "li",
   null,
   h("strong", null, key.name),
-  ` returns to generation ${restores}`,
   changes.map((change) => field(change, brief)),
 );

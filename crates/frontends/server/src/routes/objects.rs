@@ -93,12 +93,13 @@ pub(super) async fn remove(
     Text(body): Text,
 ) -> Result<Json<DeleteResponse>, Failure> {
     let source = query.source.as_deref().unwrap_or(DEFAULT_SOURCE);
-    let left = api
-        .control
-        .projects()
-        .check_project_removal(&query.projects, query.volumes, &body, source)
-        .await?;
-    let mut done = if query.volumes {
+    let left = api.control.projects().check_project_removal(&query, &body, source).await?;
+    let mut done = if query.whole_project {
+        api.control
+            .projects()
+            .remove_project(&query.projects, query.volumes, &caller.actor())
+            .await?
+    } else if query.volumes {
         api.control.projects().remove_with_volumes(&body, source, &caller.actor()).await?
     } else {
         api.control.objects().remove(&body, source, &caller.actor()).await?
@@ -164,6 +165,12 @@ pub(super) async fn verdicts(
     Json(request): Json<VerdictRequest>,
 ) -> Result<Json<VerdictList>, Failure> {
     Ok(Json(api.control.releases().verdicts(&request).await?))
+}
+
+pub(super) async fn projects(
+    ReadControl(control): ReadControl,
+) -> Result<Json<smr_wire::ProjectList>, Failure> {
+    Ok(Json(control.projects().project_list().await?))
 }
 
 pub(super) async fn project(

@@ -84,7 +84,10 @@ async fn in_process_requests_pass_the_same_checks() {
     assert_eq!(viewer.objects(&ObjectQuery::default()).await.unwrap().items.len(), 0);
     let yaml = "kind: configuration\nmeta: {group: g, name: c}\nspec: {data: {k: v}}\n";
     let refused = viewer.apply(&ApplyQuery::default(), yaml.to_owned()).await.unwrap_err();
-    assert_eq!(refused.to_string(), "role `viewer` of `kim` is not allowed to POST /api/v1/apply");
+    assert_eq!(
+        refused.to_string(),
+        "role `viewer` of `kim` is not allowed to apply YAML or JSON documents"
+    );
     let query = ExecQuery { command: r#"["cat"]"#.to_owned(), ..ExecQuery::default() };
     let refused = viewer.exec("g", "g-web-1", &query).await.err().unwrap();
     assert_eq!(refused.code(), Some(Code::Forbidden));

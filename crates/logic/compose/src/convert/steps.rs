@@ -36,7 +36,7 @@ pub(super) fn expand<'p>(
     for (name, service) in &project.services.entries {
         refuse_unprepared_volumes(project, name, service, report);
         for (index, step) in service.pre_start.iter().flat_map(|it| &it.0).enumerate() {
-            let job_name = format!("{name}-pre-{}", index + 1);
+            let job_name = smr_model::vocabulary::step_name(name, index + 1);
             if let Some((message, hint)) = problem(&expanded, step, index, &job_name) {
                 report.error(
                     &step.location,

@@ -171,7 +171,7 @@ fn record_members(
     now: Timestamp,
 ) -> ProjectRelease {
     let mut release = ProjectRelease {
-        number: previous.number + 1,
+        number: previous.latest().number + 1,
         time: now,
         by: change.author.name.to_owned(),
         commit: change.author.commit.to_owned(),

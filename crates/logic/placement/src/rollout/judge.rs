@@ -71,7 +71,8 @@ pub(super) fn judge(
         && status.since <= end
     {
         let reason = status.reason.as_ref().map(|input| format!(": {input}")).unwrap_or_default();
-        return Verdict::Failed(format!("is in state `{}`{reason}", status.state));
+        let state = smr_model::vocabulary::state(status.state.as_str());
+        return Verdict::Failed(format!("is {state}{reason}"));
     }
     if now < deadline {
         Verdict::Waiting(Some(deadline))

@@ -259,7 +259,7 @@ fn a_failure_pauses_and_resume_gives_another_chance() {
     it.bad.insert(2);
     assert_eq!(it.run(), [[1]]);
     assert_eq!(it.state(), Some(RolloutState::Paused));
-    assert_eq!(it.record.as_ref().unwrap().message, "replica 1 is in state `dead`");
+    assert_eq!(it.record.as_ref().unwrap().message, "replica 1 is down");
     it.resume();
     assert_eq!(it.step(), NONE);
     assert_eq!(it.state(), Some(RolloutState::Updating));
@@ -331,7 +331,7 @@ fn rollback_reverts_all_replicas_and_is_final() {
     assert_eq!(order, [[2], [1]], "the dead one first");
     assert_eq!(it.state(), Some(RolloutState::RolledBack));
     assert_eq!(it.generations(), [1, 1, 1, 1]);
-    assert_eq!(it.record.as_ref().unwrap().message, "replica 2 is in state `dead`");
+    assert_eq!(it.record.as_ref().unwrap().message, "replica 2 is down");
     it.set(1, 1, ReplicaState::Dead);
     assert_eq!(it.run(), Vec::<Vec<u32>>::new());
 
@@ -404,7 +404,7 @@ fn a_rollback_that_fails_too_leaves_ready_replicas_alone() {
     assert_eq!(it.generations(), [2, 2, 1, 1], "the first two serve on");
     assert_eq!(
         it.record.as_ref().unwrap().message,
-        "replica 3 is in state `dead`; the rollback to generation 1 also failed: replica 3 is in state `dead`"
+        "replica 3 is down; the rollback to generation 1 also failed: replica 3 is down"
     );
     it.bad.clear();
     it.resume();

@@ -403,7 +403,7 @@ impl Planner<'_> {
         }
 
         let object = self.updated_object(&update, request)?;
-        let event = self.change_event(&update, &object, &changes, request.actor);
+        let event = self.change_event(&update, &object, &changes, request);
         let part = self.build_part(index, &object, kv.as_ref(), Some(event), request)?;
         let generation = object.generation;
         Ok((ApplyResult { key, action: ApplyAction::Updated, generation, changes }, Some(part)))
@@ -562,7 +562,7 @@ impl Planner<'_> {
         update: &Update<'_>,
         object: &DecryptedObject,
         changes: &[FieldChange],
-        actor: &Actor,
+        request: &Request<'_>,
     ) -> Event {
         let Update { stored, wanted, is_equal, is_repeated, .. } = *update;
         let verb = if is_repeated {
@@ -574,9 +574,14 @@ impl Planner<'_> {
             "changed".to_owned()
         };
 
-        let mut event = self.event("changed", wanted.key(), &verb, actor);
+        let mut event = self.event("changed", wanted.key(), &verb, request.actor);
         if !is_equal && wanted.kind() == Kind::Containers {
-            event.message += &format!(": {}", crate::summary(stored, object));
+            let summary = if request.apply.is_compose_service(&wanted.key()) {
+                self.changed_service(&stored.definition, wanted, changes).summary()
+            } else {
+                crate::summary(stored, object)
+            };
+            event.message += &format!(": {summary}");
         }
         event
     }

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The number of earlier releases that a project keeps.
-const KEPT_RELEASES: u64 = 10;
+pub(crate) const KEPT_RELEASES: u64 = 10;
 
 /// The releases of an apply.
 #[derive(Default)]
@@ -88,9 +88,10 @@ impl Planner<'_> {
 
             planned.remove_now.extend(plan.remove_now);
             planned.warnings.extend(plan.warnings);
-            planned
-                .parts
-                .extend(plan.release.iter().map(|it| release_part(group, it, previous.as_ref())));
+            if let Some(release) = &plan.release {
+                let earlier = self.release_records(group)?.0;
+                planned.parts.push(release_part(group, release, previous.as_ref(), &earlier));
+            }
             planned.current.extend(plan.release.or(previous).map(|it| (group.clone(), it)));
         }
         Ok(planned)
@@ -206,11 +207,12 @@ fn member<'a>(
     Some(Member { definition, stored, digest, is_built, generation, is_changed })
 }
 
-/// Stores a release, and moves the previous one to the history.
+/// Stores a release, moves the previous one to the history, and deletes the oldest of the `earlier` ones.
 fn release_part(
     group: &str,
     release: &ProjectRelease,
     previous: Option<&ProjectRelease>,
+    earlier: &[ProjectRelease],
 ) -> TxnPart {
     let mut part = TxnPart::unconditional(RELEASES.key(group).put(release));
 
@@ -224,10 +226,10 @@ fn release_part(
             _ => {}
         }
         part.add([PAST_RELEASES.key((group, past.number)).put(&past)]);
-    }
-    if release.number > KEPT_RELEASES + 1 {
-        let expired = release.number - KEPT_RELEASES - 1;
-        part.add([PAST_RELEASES.key((group, expired)).delete()]);
+
+        let is_expired = |it: &&ProjectRelease| it.latest().number + KEPT_RELEASES < release.number;
+        let expired = earlier.iter().filter(is_expired).filter(|it| it.number < past.number);
+        part.add(expired.map(|it| PAST_RELEASES.key((group, it.number)).delete()));
     }
     part
 }

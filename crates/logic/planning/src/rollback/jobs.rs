@@ -20,7 +20,7 @@ impl Planner<'_> {
         selection: Selection,
         cause: RollbackCause,
     ) -> Result<Selection, Error> {
-        let Selection { targets: selected, mut notes } = selection;
+        let Selection { targets: selected, mut notes, release } = selection;
         let (mut steps, mut targets, mut awaited) = (BTreeMap::new(), Vec::new(), BTreeSet::new());
         for service in &selected {
             steps.extend(self.step_targets(service)?.into_iter().map(|it| (it.current.key(), it)));
@@ -55,7 +55,7 @@ impl Planner<'_> {
         targets.extend(steps.into_values());
         let skipped = targets.iter().filter(|it| it.skip.is_some()).map(|it| it.current.key());
         notes.extend(skipped.map(|key| format!("a rollback neither runs nor undoes `{key}`")));
-        Ok(Selection { targets, notes })
+        Ok(Selection { targets, notes, release })
     }
 
     /// Returns each step to what it was when the restored generation of its service ended.

@@ -23,8 +23,8 @@ struct LastChange {
     is_rolled_back: bool,
 }
 
-/// The recorded releases of a project, newest first.
-pub(super) struct Records(Vec<ProjectRelease>);
+/// The recorded applies of a project, newest first.
+pub(crate) struct Records(pub(crate) Vec<ProjectRelease>);
 
 impl Records {
     fn with_previous(&self) -> impl Iterator<Item = (&ProjectRelease, Option<&ProjectRelease>)> {
@@ -89,7 +89,7 @@ fn infer_last_apply(changes: &[LastChange]) -> Vec<&LastChange> {
 }
 
 impl Planner<'_> {
-    pub(super) fn release_records(&self, group: &str) -> Result<Records, Error> {
+    pub(crate) fn release_records(&self, group: &str) -> Result<Records, Error> {
         let past = self.scan(PAST_RELEASES.under(group).query())?.kvs;
         let mut releases: Vec<_> = PAST_RELEASES.readable(&past).map(|(_, it, _)| it).collect();
         releases.extend(self.row(&RELEASES.key(group))?);

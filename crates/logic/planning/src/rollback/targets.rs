@@ -36,6 +36,8 @@ pub(crate) struct Target {
 pub(crate) struct Selection {
     pub(crate) targets: Vec<Target>,
     pub(crate) notes: Vec<String>,
+    /// The release of a project that the request names.
+    pub(crate) release: Option<u64>,
 }
 
 impl Target {
@@ -63,7 +65,7 @@ impl Target {
 
 impl From<Target> for Selection {
     fn from(target: Target) -> Self {
-        Self { targets: vec![target], notes: Vec::new() }
+        Self { targets: vec![target], ..Self::default() }
     }
 }
 
@@ -98,24 +100,28 @@ impl Planner<'_> {
     pub(crate) fn select_undo(&self, key: &ObjectKey, to: Option<u64>) -> Result<Selection, Error> {
         let kept = self.generations(key)?;
         if let Some(note) = already_rolled_back(&kept).filter(|_| to.is_none()) {
-            return Ok(Selection { targets: Vec::new(), notes: vec![note] });
+            return Ok(Selection { notes: vec![note], ..Selection::default() });
         }
         let generation = to.or(release::previous(&self.summarize(&kept)?)).unwrap_or(0);
         let target = Target::new(key, kept, generation, false)?;
         let note = (to.is_none() && target.current.continues(&target.original)).then(|| {
             format!("this only undoes a scale or a restart; `smrctl rollback {key}` returns to the last good release")
         });
-        Ok(Selection { targets: vec![target], notes: note.into_iter().collect() })
+        Ok(Selection { notes: note.into_iter().collect(), ..target.into() })
     }
 
     pub(crate) fn select_requested(&self, request: &RollbackRequest) -> Result<Selection, Error> {
         let invalid = |name, value: String, allowed: &str| {
             Err(Error::Parameter { name, value, allowed: allowed.to_owned() })
         };
+        if let (Some(to), [project], []) = (request.to, &request.projects[..], &request.objects[..])
+        {
+            return self.select_release(project, to)?.unchanged_since(request.revision);
+        }
         if let Some(to) =
             request.to.filter(|_| request.objects.len() != 1 || !request.projects.is_empty())
         {
-            return invalid("to", to.to_string(), "it only with a single object");
+            return invalid("to", to.to_string(), "it only with a single object or project");
         }
         let mut selection = Selection::default();
         let mut keys: BTreeSet<ObjectKey> = request.objects.iter().cloned().collect();

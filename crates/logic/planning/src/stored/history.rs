@@ -83,13 +83,18 @@ impl Planner<'_> {
                 .into_iter()
                 .fold(generation - KEPT_GENERATIONS + 1, u64::min);
             // The last completed release stays however often its successor is scaled or restarted,
-            // along with the generation that records its outcome and versions.
-            let kept = object.lineage.last_completed.map_or(0..0, |it| it..it + 2);
-            let ranges = [(0, kept.start.min(oldest)), (kept.end, oldest)];
-            let ranges = ranges.into_iter().filter(|(start, end)| start < end);
-            ops.extend(
-                ranges.map(|(start, end)| Op::delete_range(HISTORY.between(key, start, end))),
-            );
+            // and so do those that its project lists. Each needs the next generation, which records
+            // its outcome and versions.
+            let listed = self.listed_releases(&key.group).unwrap_or_default();
+            let released = listed.iter().filter_map(|it| it.services.get(&key.name).copied());
+            let mut kept: BTreeSet<u64> = released.chain(object.lineage.last_completed).collect();
+            kept.retain(|it| *it < oldest);
+
+            let starts = std::iter::once(0).chain(kept.iter().map(|it| it + 2));
+            let ranges = starts.zip(kept.iter().copied().chain([oldest]));
+            for (start, end) in ranges.filter(|(start, end)| start < end) {
+                ops.push(Op::delete_range(HISTORY.between(key, start, end)));
+            }
         }
         Ok(ops)
     }

@@ -1,0 +1,54 @@
+//! `up` and `down`: `apply` and `remove`, for the Compose project of the current directory.
+
+use std::path::Path;
+
+use smr_cli_runtime::{
+    args::{DownArgs, SourceArgs, UpArgs},
+    error::Error,
+    settings::Settings,
+};
+
+use crate::Outcome;
+
+/// Runs `apply . --build --wait --remove-orphans`.
+pub(crate) async fn up(settings: &Settings, args: UpArgs) -> Outcome {
+    let UpArgs { mut apply, no_build, force_recreate, .. } = args;
+    if force_recreate {
+        return Err(Error::usage(
+            "`up` replaces only the services that have changed",
+            "`smrctl restart` replaces the containers of all, one at a time",
+        ));
+    }
+    require_compose_files(
+        &apply.source,
+        "`up` releases the whole project, and leaves unchanged services alone",
+    )?;
+
+    if apply.builds_from.is_none() && !no_build {
+        apply.build.get_or_insert_default();
+    }
+    apply.remove_orphans = !apply.take_over;
+    apply.waiting.wait = true;
+    crate::apply::run(settings, apply).await
+}
+
+/// Runs `remove PROJECT --wait`.
+pub(crate) async fn down(settings: &Settings, args: DownArgs) -> Outcome {
+    require_compose_files(
+        &args.source,
+        "`smrctl stop SERVICE` stops one service, and `smrctl remove PROJECT` takes a name",
+    )?;
+    crate::remove::remove_own_project(settings, &args).await
+}
+
+/// Compose takes services as arguments, and one may be named like the directory of its build.
+fn require_compose_files(source: &SourceArgs, hint: &str) -> Result<(), Error> {
+    let is_file = |name: &&String| *name == "-" || smr_pack::is_project(Path::new(name));
+    match source.sources.iter().find(|name| !is_file(name)) {
+        Some(name) if source.flag.filename > 0 && !Path::new(name).exists() => {
+            Err(Error::NoSuchSource { source_name: name.clone() })
+        }
+        Some(name) => Err(Error::usage(format!("`{name}` is not a Compose file"), hint)),
+        None => Ok(()),
+    }
+}
