@@ -74,6 +74,11 @@ fn a_project_is_released_and_taken_back_in_its_own_words() -> Result<()> {
     says("smrctl up web", &["leaves unchanged services alone", "exit 2"])?;
     says("smrctl pull", &["smrctl restart --pull", "exit 2"])?;
 
+    // This file has the project's name, but describes none of what runs.
+    laptop.write("tools.yaml", "name: shop\nservices: {tool: {image: 'smr-examples/busybox:1', command: sleep 3600, stop_signal: SIGKILL, network_mode: none}}")?;
+    laptop.ok("smrctl up -f tools.yaml --monitor 0s && smrctl down -v -f tools.yaml")?;
+    assert_eq!(cluster.running("shop-")?.len(), 3);
+
     let volumes = || {
         Ok::<_, anyhow::Error>(rig[1].docker_cli().args(["volume", "ls", "-q"]).output()?.stdout)
     };

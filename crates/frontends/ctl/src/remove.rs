@@ -111,8 +111,12 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Runs `down`: removes all objects of the project that these files belong to.
-pub(crate) async fn remove_own_project(settings: &Settings, args: &DownArgs) -> Outcome {
+/// Runs `down`: removes what the files declare, or the whole project that they belong to.
+pub(crate) async fn remove_own_project(
+    settings: &Settings,
+    args: &DownArgs,
+    whole_project: bool,
+) -> Outcome {
     let mut options = ReadOptions::for_cluster(settings, &args.source.variables)?;
     (options.compose.is_removal, options.is_quiet) = (true, true);
     options.refuse_empty_project()?;
@@ -131,7 +135,10 @@ pub(crate) async fn remove_own_project(settings: &Settings, args: &DownArgs) -> 
         return Ok(DONE);
     };
     if args.volumes {
-        confirm_deletion(settings, args.yes, std::slice::from_ref(&name))?;
+        let volumes = project.objects.iter().filter(|key| key.kind == Kind::Volume);
+        let volumes: Vec<_> = volumes.filter(|_| whole_project).map(ObjectKey::short).collect();
+        let files = if whole_project { std::slice::from_ref(&name) } else { &args.source.sources };
+        confirm_deletion(settings, args.yes, if volumes.is_empty() { files } else { &volumes })?;
     }
 
     // The cluster knows by the files whether another application has this directory's name.
@@ -139,7 +146,7 @@ pub(crate) async fn remove_own_project(settings: &Settings, args: &DownArgs) -> 
     let query = DeleteQuery {
         source: Some(body.source.clone()),
         projects: name.clone(),
-        whole_project: true,
+        whole_project,
         volumes: args.volumes,
         ..DeleteQuery::default()
     };
@@ -149,6 +156,9 @@ pub(crate) async fn remove_own_project(settings: &Settings, args: &DownArgs) -> 
     let limit = args.timeout.0;
     waiting::removed(settings, &client, &responses, Vec::new(), limit, waiting::DownNodes::Skip)
         .await?;
+    if !whole_project {
+        return report_part(settings, &responses[0]).map(|()| DONE);
+    }
     let has_volumes = project.objects.iter().any(|key| key.kind == Kind::Volume);
     let data = match (args.volumes, has_volumes) {
         (true, _) => " with its data",
@@ -161,6 +171,20 @@ pub(crate) async fn remove_own_project(settings: &Settings, args: &DownArgs) -> 
         settings.printer.note(format_args!("warning: {message}"));
     }
     Ok(DONE)
+}
+
+/// Names the services and volumes that have gone, because others of their project may stay.
+fn report_part(settings: &Settings, response: &DeleteResponse) -> Result<(), Error> {
+    for key in &response.deleted {
+        match key.kind {
+            Kind::Containers => settings.printer.line(format_args!("{}: removed", key.short()))?,
+            Kind::Volume => settings.printer.line(format_args!("{key}: removed"))?,
+            _ => {}
+        }
+    }
+    response.kept.iter().for_each(|volume| note_kept(settings, volume));
+    warn(settings, response);
+    Ok(())
 }
 
 fn confirm_deletion(

@@ -12,7 +12,12 @@ use crate::Outcome;
 
 /// Runs `apply . --build --wait --remove-orphans`.
 pub(crate) async fn up(settings: &Settings, args: UpArgs) -> Outcome {
-    let UpArgs { mut apply, no_build, force_recreate, .. } = args;
+    let UpArgs { mut apply, no_build, force_recreate, scale, .. } = args;
+    if let Some(count) = scale.first() {
+        let hint =
+            format!("set `deploy.replicas` in the file, or run `smrctl scale {count}` afterwards");
+        return Err(Error::usage("`up` has no `--scale`", hint));
+    }
     if force_recreate {
         return Err(Error::usage(
             "`up` replaces only the services that have changed",
@@ -27,7 +32,7 @@ pub(crate) async fn up(settings: &Settings, args: UpArgs) -> Outcome {
     if apply.builds_from.is_none() && !no_build {
         apply.build.get_or_insert_default();
     }
-    apply.remove_orphans = !apply.take_over;
+    apply.remove_orphans |= !apply.take_over && is_whole_project(&apply.source);
     apply.waiting.wait = true;
     crate::apply::run(settings, apply).await
 }
@@ -38,7 +43,13 @@ pub(crate) async fn down(settings: &Settings, args: DownArgs) -> Outcome {
         &args.source,
         "`smrctl stop SERVICE` stops one service, and `smrctl remove PROJECT` takes a name",
     )?;
-    crate::remove::remove_own_project(settings, &args).await
+    crate::remove::remove_own_project(settings, &args, is_whole_project(&args.source)).await
+}
+
+/// A file that is named, such as `compose.test.yaml`, has the name of its directory's project, and may
+/// describe only a part of that. What it lacks must then stay.
+fn is_whole_project(source: &SourceArgs) -> bool {
+    source.sources.iter().all(|name| Path::new(name).is_dir())
 }
 
 /// Compose takes services as arguments, and one may be named like the directory of its build.

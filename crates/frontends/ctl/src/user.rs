@@ -38,6 +38,19 @@ async fn create(settings: &Settings, args: &NewUserArgs) -> Outcome {
     }
     let own_url = client.responding_url().await;
     let context = issue(&client, args, api.as_deref().unwrap_or(own_url), lifetime(args)).await?;
+
+    // A second certificate looks like a change of the role, but ends none.
+    let certificates = client.certificates().await.map(|it| it.items).unwrap_or_default();
+    let role = Role::from(args.role).to_string();
+    let users = UserList::new(&certificates, Timestamp::now()).items;
+    for other in users.iter().filter(|it| it.name == args.name && it.role != role) {
+        settings.printer.note(format_args!(
+            "warning: `{}` also keeps the role {}; `smrctl cert revoke {}` ends that",
+            other.name,
+            other.role,
+            other.serials.join("`, `smrctl cert revoke ")
+        ));
+    }
     hand_over(settings, args, &context)
 }
 

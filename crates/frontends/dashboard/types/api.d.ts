@@ -677,7 +677,7 @@ declare namespace Api {
     restricted?: boolean;
     role?: NodeRole;
   }
-  type MemberRole = { name: "follower"; since: string } | { name: "primary"; since: string };
+  type MemberRole = { name: "follower"; since: string } | { name: "primary"; promoted?: boolean; since: string };
   interface MountedPath {
     destination?: string;
     readOnly?: boolean;

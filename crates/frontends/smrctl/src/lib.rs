@@ -122,6 +122,19 @@ fn usage(err: &clap::Error, is_top_level: bool) -> u8 {
         return exit::USAGE;
     }
 
+    if let Some(ContextValue::String(flag)) = err.get(ContextKind::InvalidArg)
+        && is_top_level
+        && ["-f", "-p", "--file", "--project-name", "--env-file", "--profile"]
+            .contains(&flag.as_str())
+    {
+        let hint = "`up`, `down` and `diff` take it after their name, as in `smrctl up -f FILE -p NAME`; other \
+                    commands take the project, as in `smrctl ps NAME`";
+        write_stderr(
+            &Error::usage(format!("`{flag}` cannot come before the command"), hint).report(),
+        );
+        return exit::USAGE;
+    }
+
     let rendered = err.render();
     if err.use_stderr() {
         write_stderr(&rendered.to_string());

@@ -66,13 +66,18 @@ impl<R: Records> Controller<R> {
     ) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
         let is_current = entry.primary_check.as_ref().is_some_and(|it| it.container == container);
+        let promoted = entry.known_follower.as_deref() == Some(container);
+        if is_current && !passes {
+            entry.known_follower = Some(container.to_owned());
+        }
+
         let role = &mut entry.replica.status.role;
         if !is_current || role.is_none_or(|it| it.is_primary() == passes) {
             return;
         }
 
         let (new, kind) = if passes {
-            (MemberRole::Primary { since: now }, "primary")
+            (MemberRole::Primary { since: now, promoted }, "primary")
         } else {
             (MemberRole::Follower { since: now }, "follower")
         };

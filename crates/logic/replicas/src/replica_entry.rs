@@ -51,6 +51,8 @@ pub(crate) struct ReplicaEntry {
     pub(crate) secret_rewrite: SecretRewrite,
     /// The check that the driver repeats for it.
     pub(crate) primary_check: Option<crate::PrimaryCheck>,
+    /// The last container that has failed that check.
+    pub(crate) known_follower: Option<String>,
 }
 
 pub(crate) struct Rendering {
@@ -123,6 +125,7 @@ impl ReplicaEntry {
             seed_sync: SeedSync::default(),
             secret_rewrite: SecretRewrite::default(),
             primary_check: None,
+            known_follower: None,
         }
     }
 

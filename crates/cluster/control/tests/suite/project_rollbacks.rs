@@ -91,7 +91,7 @@ async fn a_service_that_was_created_again_has_no_earlier_release() {
     release(&it, &[("web", 2), ("db", 1)]).await;
     release(&it, &[("web", 3), ("db", 1)]).await;
 
-    let done = return_to(&it, 1).await.unwrap();
-    assert!(done.warnings[0].message.contains("was removed after release 1"), "{done:?}");
+    let refusal = return_to(&it, 1).await.unwrap_err().to_string();
+    assert!(refusal.contains("was removed after release 1"), "{refusal}");
     assert_eq!(tag(&it, "web").await, "3");
 }

@@ -13,8 +13,7 @@ const FILE_HELP: &str = "Compose files, with or without `-f`; by default those o
     mut_arg("sources", |it| it.value_name("FILE").help(FILE_HELP)),
     mut_arg("timeout", |it| it.requires(Resettable::Reset)),
     mut_arg("wait", |it| it.hide(true)),
-    mut_arg("remove_orphans", |it| it.hide(true)),
-    after_help = "This is `smrctl apply . --build --wait --remove-orphans`."
+    after_help = "This is `smrctl apply . --build --wait --remove-orphans`. With FILE, it removes orphans only if you ask."
 )]
 pub struct UpArgs {
     #[command(flatten)]
@@ -27,13 +26,15 @@ pub struct UpArgs {
     pub detach: bool,
     #[arg(long, hide = true)]
     pub force_recreate: bool,
+    #[arg(long, hide = true)]
+    pub scale: Vec<String>,
 }
 
 /// Arguments of `down`.
 #[derive(Debug, Args)]
 #[command(
     mut_arg("sources", |it| it.value_name("FILE").help(FILE_HELP)),
-    after_help = "This is `smrctl remove PROJECT --wait`."
+    after_help = "This is `smrctl remove PROJECT --wait`. With FILE, it removes only what that declares."
 )]
 pub struct DownArgs {
     #[command(flatten)]
@@ -47,7 +48,7 @@ pub struct DownArgs {
     /// Maximum time to wait
     #[arg(long, value_name = "DURATION", default_value = "5m")]
     pub timeout: Seconds,
-    /// Accepted as in Compose; all services of the project are removed
+    /// Accepted as in Compose
     #[arg(long, hide = true)]
     pub remove_orphans: bool,
 }

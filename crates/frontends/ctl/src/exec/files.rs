@@ -206,7 +206,9 @@ async fn run_service(
     // A second database server would write to the data of the first.
     if args.exec.command.is_none() && args.exec.words.is_empty() {
         let is_own = |it: &&ReplicaStatus| it.key.name == service.key.name;
-        if replicas.iter().filter(is_own).all(|it| it.state.is_inactive()) {
+        if args.entrypoint.is_some()
+            || replicas.iter().filter(is_own).all(|it| it.state.is_inactive())
+        {
             query.command = "[]".to_owned();
         } else {
             settings

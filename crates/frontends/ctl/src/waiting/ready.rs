@@ -235,7 +235,10 @@ fn print_outcome(printer: Printer, wait: &ReadinessWait, outcome: WaitOutcome, s
     printer.note(wait.reword(&match outcome {
         WaitOutcome::Ready | WaitOutcome::Monitored if wait.has_project_words => {
             let has_changed = wait.wanted.values().any(|it| it.is_changed);
+            let stopped: Vec<_> = wait.stopped().iter().map(|it| wait.label(it)).collect();
+            let stopped = stopped.join(", ");
             match wait.releases() {
+                _ if !stopped.is_empty() => format!("\nStill stopped, and so not tried: {stopped}"),
                 [only] if has_changed => format!("\nRelease {} is ready after {elapsed}", only.number),
                 _ => format!("All services are ready after {elapsed}"),
             }
@@ -245,6 +248,12 @@ fn print_outcome(printer: Printer, wait: &ReadinessWait, outcome: WaitOutcome, s
             let ready = wait.counts().1.saturating_sub(stopped);
             format!("{} ready after {elapsed}", count(ready, "replica"))
         }
+        WaitOutcome::Canary(key) if wait.has_project_words => format!(
+            "\nThe canary of {} runs after {elapsed}; `smrctl rollout promote {key}` continues the release, and \
+             `smrctl rollback {}` takes it back",
+            wait.label(&key),
+            key.group
+        ),
         WaitOutcome::Canary(key) => format!(
             "{key}: canary replicas updated after {elapsed}; run `smrctl rollout promote {key}` to continue or `smrctl \
              rollout undo {key}` to roll back"

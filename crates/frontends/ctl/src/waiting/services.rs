@@ -161,7 +161,10 @@ fn row(wait: &ReadinessWait, verdict: &ServiceVerdict, replicas: &[&ReplicaStatu
         .find(|it| it.code != ReasonCode::NoNode || it.message != status.message);
     let slowest = replicas.iter().find(|it| !wait.is_done(it));
 
+    let is_stopped =
+        !replicas.is_empty() && replicas.iter().all(|it| it.state == ReplicaState::Stopped);
     let (detail, cause) = match (reason, slowest) {
+        _ if is_stopped => ("stopped".to_owned(), None),
         _ if phase == Phase::Ready => (String::new(), None),
         (Some(reason), _) if status.state != ReleaseState::RolledBack => {
             (reason.message, Some(format!("{:?}", reason.code)))
@@ -178,7 +181,11 @@ fn row(wait: &ReadinessWait, verdict: &ServiceVerdict, replicas: &[&ReplicaStatu
         |it: &&&ReplicaStatus| status.state != ReleaseState::RolledBack && wait.is_done(it);
     let ready = replicas.iter().filter(is_counted).count();
     let wanted = wait.wanted_count(key);
-    let ready = if phase == Phase::Ready { wanted } else { ready.min(wanted) };
+    let ready = match phase {
+        _ if is_stopped => 0,
+        Phase::Ready => wanted,
+        _ => ready.min(wanted),
+    };
     let count = if wait.is_step(key) { String::new() } else { format!("{ready}/{wanted}") };
     let (label, detail) = (wait.label(key), wait.reword(&detail));
     Row { label, phase, count, detail, cause, held_since: None, started: None, ended: None }

@@ -64,13 +64,15 @@ impl Planner<'_> {
                 it.created <= release.time || later.last().is_none_or(|next| it.created < next.time)
             };
             let Some(current) = kept.last().filter(is_same_service) else {
-                selection.notes.push(format!(
-                    "`{key}` was removed after release {number}, and is not restored; deploy the earlier file to get it back"
-                ));
-                continue;
+                let problem = format!("`{}` was removed after release {number}", key.short());
+                let hint =
+                    "nothing was changed; deploy the earlier file, or roll back single services"
+                        .to_owned();
+                return Err(Error::Rollback { problem, hint });
             };
             let Some(original) = kept.iter().find(|it| it.generation == *generation) else {
-                let problem = format!("`{key}` no longer has its version of release {number}");
+                let problem =
+                    format!("`{}` no longer has its version of release {number}", key.short());
                 let hint = "nothing was changed; deploy the earlier file".to_owned();
                 return Err(Error::Rollback { problem, hint });
             };
@@ -90,7 +92,9 @@ impl Planner<'_> {
             }
         }
         if selection.targets.is_empty() {
-            selection.notes.push(format!("`{group}` already runs release {number}"));
+            selection
+                .notes
+                .push(format!("`{group}` has no service that differs from release {number}"));
         }
         selection.release = Some(number);
         Ok(selection)
