@@ -86,7 +86,7 @@ fn an_orphan_returns_to_its_port_if_an_existing_service_fails_there() -> Result<
 
         shop.write(&format!("web: {{image: busybox, command: 'false', {port}}}"))?;
         let plan = shop.developer.ok("smrctl apply . --remove-orphans --dry-run")?.stderr;
-        assert!(plan.contains("proxy: would stop just before web starts"), "{plan}");
+        assert!(plan.contains("proxy would stop just before web starts"), "{plan}");
 
         shop.fails(APPLY, "shop")?;
         shop.serves("8080/hosts", "localhost")

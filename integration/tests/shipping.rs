@@ -70,7 +70,7 @@ fn a_step_runs_once_per_release_and_never_in_a_rollback() -> Result<()> {
     let state = || anyhow::Ok(format!("{} after {}", page(&rig, 1)?, migrations(developer)?));
     ship(developer, 1)?;
     let again = ship(developer, 1)?;
-    assert!(again.contains("already present") && !again.contains(": changed"), "{again}");
+    assert!(again.contains("already present") && again.contains(": no changes"), "{again}");
     fails(developer, &format!("rm index.html; {SHIP}"), "nothing was changed")?;
 
     let lock = "smrctl exec shop/db -- rm /unlocked";
@@ -138,7 +138,7 @@ fn a_renamed_service_and_a_worker_wait_for_the_migration() -> Result<()> {
     developer
         .ok("sed -i 's/^  web:/  site:/' compose.yaml; smrctl exec shop/db -- rm /unlocked")?;
     let rename = format!("echo 2 >index.html; {SHIP} --remove-orphans");
-    fails(developer, &rename, "site-pre-1 | wget")?;
+    fails(developer, &rename, "step of site | wget")?;
     assert_eq!(versions()?, "1 1");
 
     developer.ok(&format!("smrctl exec shop/db -- touch /unlocked; {rename}"))?;

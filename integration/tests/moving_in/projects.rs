@@ -210,7 +210,7 @@ fn a_laptop_takes_over_through_another_node_and_later_applies_keep_data_and_imag
     );
 
     let again = laptop.run("shop", "smrctl --home ../laptop apply . --wait")?;
-    assert!(again.contains("containers/shop/web: unchanged"), "{again}");
+    assert!(again.contains(": no changes"), "{again}");
     laptop.write("shop", &file.replace("init: true", "init: true, environment: {NEW: '1'}"))?;
     laptop.run("shop", "smrctl --home ../laptop apply . --wait")?;
     assert_eq!(server.run(".", read)?, "data named own old");

@@ -100,7 +100,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     let response = send_confirmed(settings, &client, &input, query).await?;
     report::print_results(settings, &input.body, &response, &args)?;
     report::print_warnings(settings, &input.body, &response, is_confirmed);
-    report::print_orphans(settings, &input.body, &response);
+    report::print_orphans(settings, &input.body, &response, args.dry_run);
 
     if args.waiting.wait && !args.dry_run {
         wait::run(settings, &client, &input.body, &response, &args).await?;

@@ -177,7 +177,9 @@ pub(crate) async fn remove_own_project(
 fn report_part(settings: &Settings, response: &DeleteResponse) -> Result<(), Error> {
     for key in &response.deleted {
         match key.kind {
-            Kind::Containers => settings.printer.line(format_args!("{}: removed", key.short()))?,
+            Kind::Containers => {
+                settings.printer.line(format_args!("{}: removed", key.service()))?
+            }
             Kind::Volume => settings.printer.line(format_args!("{key}: removed"))?,
             _ => {}
         }

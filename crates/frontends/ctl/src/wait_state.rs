@@ -120,7 +120,7 @@ impl ReadinessWait {
     /// Returns what the progress of a project calls a service or a step.
     pub(crate) fn label(&self, key: &ObjectKey) -> String {
         let is_known = matches!(&self.releases[..], [only] if only.group == key.group);
-        let name = if is_known { key.name.clone() } else { key.short() };
+        let name = if is_known { key.name.clone() } else { key.service().to_string() };
         if self.is_step(key) { vocabulary::step(&name) } else { name }
     }
 

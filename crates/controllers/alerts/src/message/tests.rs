@@ -29,9 +29,9 @@ pub(crate) fn alert(index: usize) -> Alert {
 fn a_message_has_subject_reason_start_time_and_remedy() {
     let news = Notifications { fired: vec![alert(7)], resolved: Vec::new() };
     let message = Message::new(&news, "node-2");
-    assert_eq!(message.title, "containers/shop/shop-web-7: backoff");
+    assert_eq!(message.title, "shop/web-7: crashing");
     let expected = "\
-containers/shop/shop-web-7 on node-1: backoff since 2026-12-21 21:04 UTC
+shop/web-7 on node-1: crashing since 2026-12-21 21:04 UTC
   exit code 137, six times in a row
   smrctl logs containers/shop/shop-web-7
 -- smr, sent by node-2";
@@ -40,11 +40,11 @@ containers/shop/shop-web-7 on node-1: backoff since 2026-12-21 21:04 UTC
     let ended = Some("2026-12-21T21:30:00Z".parse().unwrap());
     let news = Notifications { fired: Vec::new(), resolved: vec![Alert { ended, ..alert(7) }] };
     let message = Message::new(&news, "node-2");
-    assert_eq!(message.title, "containers/shop/shop-web-7: resolved");
+    assert_eq!(message.title, "shop/web-7: resolved");
     assert!(
         message
             .text
-            .contains("state was backoff from 2026-12-21 21:04 UTC to 2026-12-21 21:30 UTC")
+            .contains("state was crashing from 2026-12-21 21:04 UTC to 2026-12-21 21:30 UTC")
     );
     assert!(!message.is_firing);
 }

@@ -120,7 +120,7 @@ async fn an_alert_resolves_as_soon_as_its_replica_is_removed() {
     let second = lead(&node, &alerting);
     report(&node, 1, ReplicaState::Delete).await;
     let ended = received.next().await;
-    assert!(ended.contains("\"title\":\"containers/shop/shop-web-1: removed\""), "{ended}");
+    assert!(ended.contains("\"title\":\"shop/web-1: removed\""), "{ended}");
     assert!(ended.contains("\"removed\":true") && !ended.contains("resolved"), "{ended}");
     assert!(node.control.events().alerts().await.unwrap().items.is_empty());
     second.abort();
@@ -192,7 +192,7 @@ async fn a_receiver_is_stored_encrypted_once_it_has_passed_its_test_and_is_used_
         .unwrap();
     assert!(received.next().await.contains("\"test\":true"));
     report(&node, 1, ReplicaState::Backoff).await;
-    assert!(received.next().await.contains("shop-web-1: backoff"));
+    assert!(received.next().await.contains("shop/web-1: crashing"));
 
     let stored = node.control.store().list("/").unwrap().kvs;
     assert!(stored.iter().all(|kv| !String::from_utf8_lossy(&kv.value).contains("hunter2")));

@@ -35,7 +35,7 @@ fn services_that_left_a_project_are_named_and_removed_on_request() {
     let _fake = Fake::start(&place, answer);
     let named = place.run(&["smrctl", "apply", "compose.yaml"]);
     assert_eq!(named.code, 0, "{named:?}");
-    assert!(named.stderr.contains("containers/shop/db` is no longer in the project"), "{named:?}");
+    assert!(named.stderr.contains("`shop/db` is no longer in the project"), "{named:?}");
     assert!(named.stderr.contains("shop/debug` stays although its profile"), "{named:?}");
 
     let removed = place.run(&["smrctl", "apply", "--remove-orphans", "compose.yaml"]);

@@ -106,16 +106,29 @@ pub(super) fn print_warnings(
     }
 }
 
-/// Names the services that have left a Compose project's file, and keep running.
-pub(super) fn print_orphans(settings: &Settings, body: &Body, response: &ApplyResponse) {
+/// Says what happens to the objects that have left a Compose project's file.
+pub(super) fn print_orphans(
+    settings: &Settings,
+    body: &Body,
+    response: &ApplyResponse,
+    is_dry_run: bool,
+) {
     let is_leaving = |key: &ObjectKey| {
         response.removed.contains(key)
             || response.releases.iter().any(|it| it.orphans.contains(key))
     };
+    // The plan has the services that go.
+    for key in
+        response.removed.iter().filter(|key| response.services.iter().all(|it| it.key != **key))
+    {
+        let verb = if is_dry_run { "would be removed" } else { "removed" };
+        let line = format!("{key}: {verb} because it is no longer in the project");
+        settings.printer.note(reword(&line, &response.releases));
+    }
     let inactive = body.project.as_deref().unwrap_or_default();
 
     for key in response.left.iter().filter(|key| key.kind == Kind::Containers) {
-        let name = key.short();
+        let name = key.service();
         // Services of inactive profiles are still in the file, so they are not orphans.
         if inactive.contains(&key.name) {
             settings.printer.note(format_args!(

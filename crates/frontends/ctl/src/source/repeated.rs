@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn only_a_harmless_warning_is_shown_once() {
         let dir = smr_cli_runtime::temp_dir::private_temp_dir("smr-test-").unwrap();
-        let text = "name: shop\nservices:\n  web: {image: 'a:${TAG}1', container_name: web}\n";
+        let text = "name: shop\nservices:\n  web: {image: 'a:${TAG}1', deploy: {rollback_config: {order: stop-first}}}\n";
         let warnings = || {
             let piece = smr_pack::SourceText::new("compose.yaml".to_owned(), text.to_owned());
             let mut loaded = smr_pack::read_project_text(piece, &[], &Default::default()).unwrap();
@@ -52,8 +52,8 @@ mod tests {
             loaded.warnings.join("\n")
         };
 
-        assert!(warnings().contains("container_name"));
+        assert!(warnings().contains("has no effect"));
         let again = warnings();
-        assert!(again.contains("TAG") && !again.contains("container_name"), "{again}");
+        assert!(again.contains("TAG") && !again.contains("has no effect"), "{again}");
     }
 }

@@ -52,14 +52,15 @@ export function releases(name, works) {
 }
 
 /**
- * An edit or an automatic rollback records no release, so the newest release may not be what runs. Names the
- * services for which it is not.
+ * An edit or an automatic rollback records no release, so the newest release may not be what
+ * runs. Names the services for which it is not.
  * @param {Api.Release | undefined} release
  * @param {import("../model.js").Workload[]} works
  */
 function changesSince(release, works) {
   const names = works
-    .filter((work) => !stepOf(work.object) && work.generation > (release?.services?.[work.name] ?? Infinity))
+    .filter((work) => !stepOf(work.object))
+    .filter((work) => work.generation > (release?.services?.[work.name] ?? Infinity))
     .map((work) => work.name);
   const text = `Changed or rolled back since release ${release?.number}: `;
   return names.length > 0 && h("p", { key: "since", class: "dim since" }, text, nameList(names));
@@ -73,6 +74,7 @@ function releaseTable(name, { group = name, releases: all = [] }) {
   return table("Releases", COLUMNS, all, (release) => {
     const { number, status, changed = [], steps = [], restores, time, by, commit } = release;
     const rollback = restores ? `rollback to release ${restores}` : restores === 0 && "rollback";
+    const details = status?.message ? prose(status.message) : rollback;
     const canReturn = may("change") && release !== all[0] && status?.state !== "failed";
     const label = `Return ${name} to release ${number}`;
     const state = status?.state ?? "progressing";
@@ -81,7 +83,7 @@ function releaseTable(name, { group = name, releases: all = [] }) {
       key: String(number),
       cells: [
         h("strong", null, `Release ${number}`),
-        [pill(LEVELS[state] ?? "busy", state), " ", status?.message ? prose(status.message) : rollback],
+        [pill(LEVELS[state] ?? "busy", state), " ", details],
         nameList(changed.filter((it) => !steps.includes(it))),
         h("span", { class: "dim" }, ago(time), " ago", by && ` by ${by}`, source),
         canReturn && button("Return", () => offerRollback(name, group, number), { label }),

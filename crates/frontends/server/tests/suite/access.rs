@@ -80,6 +80,8 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/rollouts/g/web", READ),
     ("POST", "/api/v1/rollouts/g/web/pause", CHANGE),
     ("POST", "/api/v1/verdicts", READ),
+    ("POST", "/api/v1/one-offs/g/web", CHANGE),
+    ("GET", "/api/v1/projects", READ),
     ("GET", "/api/v1/projects/shop", READ),
     ("DELETE", "/api/v1/projects/shop", CHANGE),
     ("GET", "/api/v1/projects/shop/variables", READ),

@@ -51,7 +51,7 @@ fn key(name: &str, index: u32) -> ReplicaKey {
 }
 
 fn role(name: &str, second: u32) -> Value {
-    json!({"name": name, "since": format!("2027-01-01T00:00:{second:02}Z")})
+    json!({"name": name, "promoted": true, "since": format!("2027-01-01T00:00:{second:02}Z")})
 }
 
 #[test]
