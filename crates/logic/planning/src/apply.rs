@@ -8,6 +8,7 @@ pub(crate) mod endpoint_mode;
 pub(crate) mod engine_name;
 pub(crate) mod normalize;
 pub(crate) mod objects;
+pub(crate) mod one_offs;
 pub(crate) mod origin;
 pub(crate) mod request;
 

@@ -32,6 +32,7 @@ pub use apply::{
     Answers, ApplyPlan, Attempt, Successors,
     endpoint_mode::format_addresses,
     objects::MAX_ATTEMPTS,
+    one_offs::{OneOffPlan, TemporaryService},
     request::{ApplyRequest, ComposeInput, Home, OrphanPolicy, Precondition},
 };
 pub use checks::{
@@ -51,7 +52,6 @@ pub use planner::{CertificateFacts, Cipher, Planner, Rows};
 pub use projects::{
     data::ProjectData,
     names::{deployment_named, is_from_stack},
-    one_offs::{OneOffPlan, TemporaryService},
     take_overs::{TakenOver, TakingOver, in_progress, ports::OpenedPorts},
 };
 pub use removal::Removal;

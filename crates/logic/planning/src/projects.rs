@@ -6,7 +6,6 @@ pub(crate) mod data;
 pub(crate) mod left_data;
 pub(crate) mod membership;
 pub(crate) mod names;
-pub(crate) mod one_offs;
 pub(crate) mod origins;
 pub(crate) mod pre_start;
 pub(crate) mod releases;

@@ -64,7 +64,7 @@ impl Planner<'_> {
                 it.created <= release.time || later.last().is_none_or(|next| it.created < next.time)
             };
             let Some(current) = kept.last().filter(is_same_service) else {
-                let problem = format!("`{}` was removed after release {number}", key.short());
+                let problem = format!("`{}` was removed after release {number}", key.service());
                 let hint =
                     "nothing was changed; deploy the earlier file, or roll back single services"
                         .to_owned();
@@ -72,7 +72,7 @@ impl Planner<'_> {
             };
             let Some(original) = kept.iter().find(|it| it.generation == *generation) else {
                 let problem =
-                    format!("`{}` no longer has its version of release {number}", key.short());
+                    format!("`{}` no longer has its version of release {number}", key.service());
                 let hint = "nothing was changed; deploy the earlier file".to_owned();
                 return Err(Error::Rollback { problem, hint });
             };
