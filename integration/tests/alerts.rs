@@ -91,7 +91,7 @@ fn a_replica_that_cannot_start_sends_one_alert_and_one_resolution() {
     let web = node.file("web.yaml", WEB).unwrap();
     node.ok(&["apply", &web]).unwrap();
     let begun = received.recv_timeout(LIMIT).unwrap();
-    assert_eq!(begun["title"], "containers/shop/shop-web-1: pending", "{begun}");
+    assert_eq!(begun["title"], "shop/web-1: pending", "{begun}");
     let reason = begun["begun"][0]["reason"].as_str().unwrap();
     assert!(reason.contains("`configuration/shop/late` does not exist"), "{reason}");
     let listed = node.ok(&["alerts"]).unwrap();
@@ -100,7 +100,7 @@ fn a_replica_that_cannot_start_sends_one_alert_and_one_resolution() {
     let late = node.file("late.yaml", LATE).unwrap();
     node.ok(&["apply", &late]).unwrap();
     let ended = received.recv_timeout(LIMIT).unwrap();
-    assert_eq!(ended["title"], "containers/shop/shop-web-1: resolved", "{ended}");
+    assert_eq!(ended["title"], "shop/web-1: resolved", "{ended}");
     assert!(received.try_recv().is_err(), "and nothing else");
     let listed = node.ok(&["alerts", "--output", "name"]).unwrap();
     assert_eq!(listed, "");

@@ -65,7 +65,7 @@ fn commands_run_from_the_files_and_leave_only_their_data() {
     ok(&["run", "--rm", "-e", "PASSED", "-w", "/data", "db", "sh", "-c", "echo $PASSED >config"]);
     ok(&["apply", "..", "--wait", "--timeout", "60s"]);
     assert_eq!(ok(&["exec", "-w", "/data", "shop/db", "cat", "config"]).0, "hunter2\n");
-    assert_eq!(ok(&["exec", "-e", "A=b=c", "shop/web", "printenv", "A"]).0, "b=c\n");
+    assert_eq!(ok(&["exec", "-e", "A=b=c", "shop/web", "sh", "-c", "echo $A"]).0, "b=c\n");
     assert_eq!(ok(&["run", "report"]).0, "reported\n");
 
     // New values reach only a command from the files.

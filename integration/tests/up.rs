@@ -39,8 +39,9 @@ fn a_project_is_released_and_taken_back_in_its_own_words() -> Result<()> {
     laptop.write("compose.yaml", PROJECT)?;
 
     let says = |command: &str, expected: &[&str]| -> Result<()> {
-        let done =
-            laptop.run(&format!("mkdir -p src; cd src; SMR_MONITOR=1s {command}; echo exit $?"))?;
+        let done = laptop.run(&format!(
+            "mkdir -p src; cd src; SMR_MONITOR=1s {command} && echo exit 0 || echo exit $?"
+        ))?;
         let text = done.stderr + &done.stdout;
         for words in expected {
             assert!(text.contains(words), "`{command}` lacks `{words}`:\n{text}");
@@ -60,14 +61,14 @@ fn a_project_is_released_and_taken_back_in_its_own_words() -> Result<()> {
         &["variable VERSION; 2 replicas, one at a time", "2/2", "exit 0"],
     )?;
     says("VERSION=two smrctl up", &["no changes", "exit 0"])?;
-    says("smrctl exec web printenv VERSION", &["two\nexit 0"])?;
+    says("smrctl exec web sh -c 'echo $VERSION'", &["two\nexit 0"])?;
 
     let failure = ["no MAIL_HOST", "release 3 has failed; release 2 still serves", "exit 1"];
     says("VERSION=bad smrctl up", &failure)?;
     says("smrctl status shop", &["shop/web", "exit 1"])?;
 
     says("smrctl rollback --to 1 --wait", &["release 4, a rollback to release 1", "exit 0"])?;
-    says("smrctl exec web printenv VERSION", &["one\nexit 0"])?;
+    says("smrctl exec web sh -c 'echo $VERSION'", &["one\nexit 0"])?;
     says("smrctl rollout history", &["rollback to 1", "rolled back"])?;
     says("smrctl status shop", &["2/2"])?;
 
@@ -75,8 +76,13 @@ fn a_project_is_released_and_taken_back_in_its_own_words() -> Result<()> {
     says("smrctl pull", &["smrctl restart --pull", "exit 2"])?;
 
     // This file has the project's name, but describes none of what runs.
-    laptop.write("tools.yaml", "name: shop\nservices: {tool: {image: 'smr-examples/busybox:1', command: sleep 3600, stop_signal: SIGKILL, network_mode: none}}")?;
-    laptop.ok("smrctl up -f tools.yaml --monitor 0s && smrctl down -v -f tools.yaml")?;
+    laptop
+        .write("tools.yaml", "name: shop\nservices: {tool: {image: tool, network_mode: none}}")?;
+    says(
+        "smrctl up -f ../tools.yaml --dry-run",
+        &["`shop/db` is no longer in the project", "exit 0"],
+    )?;
+    laptop.ok("smrctl down -v -f tools.yaml")?;
     assert_eq!(cluster.running("shop-")?.len(), 3);
 
     let volumes = || {

@@ -303,7 +303,7 @@ fn a_file_in_utf_16_is_read() {
 
 #[test]
 fn each_configuration_in_the_installation_guide_is_a_whole_file() {
-    let guide = include_str!("../../../../../docs/install.md");
+    let guide = std::fs::read_to_string("../../../docs/install.md").unwrap();
     let files = guide.split("```toml\n").skip(1).map(|block| block.split("```").next().unwrap());
 
     let joins: Vec<bool> = files.map(|text| parse(text).cluster.joins()).collect();
