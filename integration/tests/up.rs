@@ -76,8 +76,10 @@ fn a_project_is_released_and_taken_back_in_its_own_words() -> Result<()> {
     says("smrctl pull", &["smrctl restart --pull", "exit 2"])?;
 
     // This file has the project's name, but describes none of what runs.
-    laptop
-        .write("tools.yaml", "name: shop\nservices: {tool: {image: tool, network_mode: none}}")?;
+    laptop.write(
+        "tools.yaml",
+        "name: shop\nservices: {tool: {image: busybox, network_mode: none}}",
+    )?;
     says(
         "smrctl up -f ../tools.yaml --dry-run",
         &["`shop/db` is no longer in the project", "exit 0"],

@@ -101,8 +101,12 @@ impl Board {
     /// Ends the lines of a wait that has succeeded. Returns those that a log lacks.
     pub(super) fn complete(&mut self, wait: &ReadinessWait, now: Timestamp) -> Vec<String> {
         let width = self.label_width(wait);
-        let open = self.rows.values_mut().filter(|row| row.phase != Phase::Ready);
-        open.map(|row| {
+        let open = self.rows.iter_mut().filter(|(_, row)| row.phase != Phase::Ready);
+        open.map(|(key, row)| {
+            // The verdict can be ahead of the watch.
+            if !row.count.is_empty() {
+                row.count = format!("{0}/{0}", wait.wanted_count(key));
+            }
             (row.phase, row.ended) = (Phase::Ready, Some(now));
             row.detail.clear();
             row.line(width, now)
