@@ -17,7 +17,7 @@ use smr_model::{
 use smr_reconcile::{Writer, hold_name};
 use smr_wire::ApplyAction;
 
-use self::definitions::{Files, Place};
+use self::definitions::{Files, NodeChoice};
 use crate::{
     Actor, ApplyRequest, Attempt, DecryptedObject, Error, Planner, ProjectData, Resolved, TxnPart,
     apply::objects::Orphans, containers, projects::membership::StoredProjects,
@@ -44,7 +44,7 @@ pub struct OneOffPlan {
 }
 
 impl TemporaryService {
-    fn of(definition: &Definition) -> Option<Self> {
+    fn from_annotation(definition: &Definition) -> Option<Self> {
         let text = definition.meta.annotations.get(annotations::TEMPORARY)?;
         serde_json::from_str(text).ok().filter(|it: &Self| it.group == definition.meta.group)
     }
@@ -111,9 +111,9 @@ impl Planner<'_> {
         known.volumes.retain(|volume| !volume.is_discarded);
 
         let place = match first.and_then(|(_, assignment)| assignment.node) {
-            Some(node) if !known.is_empty() => Place::Required(node),
-            Some(node) => Place::Preferred(node),
-            None => self.node_with_data(&key.group)?.map_or(Place::Any, Place::Preferred),
+            Some(node) if !known.is_empty() => NodeChoice::Required(node),
+            Some(node) => NodeChoice::Preferred(node),
+            None => self.node_with_data(&key.group)?.map_or(NodeChoice::Any, NodeChoice::Preferred),
         };
         let files = Files { all: &all, changed: &changed, deployed: &deployed, temporary };
         let definitions = files.definitions_for(wanted, place);
@@ -202,7 +202,8 @@ impl Planner<'_> {
         actor: &Actor,
     ) -> Result<Vec<TxnPart>, Error> {
         let objects = self.stored_objects()?.objects;
-        let is_own = |it: &Definition| TemporaryService::of(it).as_ref() == Some(temporary);
+        let is_own =
+            |it: &Definition| TemporaryService::from_annotation(it).as_ref() == Some(temporary);
         let keys: Vec<_> =
             objects.iter().filter(|it| is_own(&it.definition)).map(|it| it.key()).collect();
 
@@ -250,7 +251,9 @@ impl Planner<'_> {
         let mut abandoned = BTreeSet::new();
 
         for object in self.stored_objects()?.objects {
-            let Some(temporary) = TemporaryService::of(&object.definition) else { continue };
+            let Some(temporary) = TemporaryService::from_annotation(&object.definition) else {
+                continue;
+            };
             let status = self.row(&NODES.key(object.home))?;
             let health = self.node_health()?.remove(&object.home);
 

@@ -12,7 +12,7 @@ use crate::{DecryptedObject, containers};
 
 /// The node that a command should run on.
 #[derive(Clone, Copy)]
-pub(super) enum Place {
+pub(super) enum NodeChoice {
     /// That of a replica with data. Even shared storage must not get a writer on another node.
     Required(u64),
     Preferred(u64),
@@ -33,7 +33,11 @@ type Copies = BTreeMap<ObjectKey, Definition>;
 
 impl Files<'_> {
     /// Returns what to store: the missing networks and volumes, copies of changed files, and the service.
-    pub(super) fn definitions_for(&self, service: &Definition, place: Place) -> Vec<Definition> {
+    pub(super) fn definitions_for(
+        &self,
+        service: &Definition,
+        place: NodeChoice,
+    ) -> Vec<Definition> {
         let Some(original) = containers(service) else { return Vec::new() };
         let mut spec = without_serving(original);
         spec.placement = self.placement(service, original, place);
@@ -109,9 +113,9 @@ impl Files<'_> {
         &self,
         service: &Definition,
         spec: &ContainersSpec,
-        place: Place,
+        place: NodeChoice,
     ) -> Option<Placement> {
-        if let Place::Required(node) = place {
+        if let NodeChoice::Required(node) = place {
             let constraints = vec![format!("node.id=={node}")];
             return Some(Placement { constraints, ..Placement::default() });
         }
@@ -124,7 +128,7 @@ impl Files<'_> {
         let of_others = together.filter_map(|it| containers(it)?.placement.as_ref());
         let mut constraints: BTreeSet<String> =
             of_others.flat_map(|it| &it.constraints).cloned().collect();
-        if let Place::Preferred(node) = place {
+        if let NodeChoice::Preferred(node) = place {
             constraints.insert(format!("node.id==~{node}"));
         }
 
