@@ -22,12 +22,11 @@ use crate::{
 pub(crate) async fn run(settings: &Settings, args: &RollbackArgs) -> Outcome {
     let (mut request, printer) = (request(settings, args).await?, settings.printer);
     let client = settings.client()?;
-    let reveals = args.reveal || printer.is_terminal();
     let asks = !args.yes && !args.dry_run && io::stdin().is_terminal();
     if asks {
         let plan = client.roll_back(&RollbackRequest { dry_run: true, ..request.clone() }).await?;
         if !plan.results.is_empty() {
-            let planned = lines(settings, &plan, Tense::Planned, reveals)?;
+            let planned = lines(settings, &plan, Tense::Planned, args.reveal)?;
             printer.note(planned.join("\n"));
             if plan.releases.is_empty() {
                 settings.name_context();
@@ -48,7 +47,7 @@ pub(crate) async fn run(settings: &Settings, args: &RollbackArgs) -> Outcome {
                 response.results.iter_mut().for_each(|it| it.changes.clear());
             }
             let tense = if args.dry_run { Tense::DryRun } else { Tense::Begun };
-            let mut lines = lines(settings, &response, tense, reveals)?;
+            let mut lines = lines(settings, &response, tense, args.reveal)?;
             if asks && !response.releases.is_empty() {
                 lines.truncate(1);
             }
@@ -108,12 +107,13 @@ enum Tense {
     Begun,
 }
 
-/// Formats the release of each project, and each other object with its changes.
+/// Formats the release of each project, and each other object with its changes. A release names no values,
+/// so with `must_reveal` the fields of its services follow.
 fn lines(
     settings: &Settings,
     response: &RollbackResponse,
     tense: Tense,
-    reveals: bool,
+    must_reveal: bool,
 ) -> Result<Vec<String>, Error> {
     let (context, services) = (settings.context()?, &response.services[..]);
     let (cluster, is_dry_run) = (context.name(), tense == Tense::DryRun);
@@ -126,11 +126,18 @@ fn lines(
         Tense::DryRun => "would be rolled back",
         Tense::Begun => "rolling back",
     };
-    for it in response.results.iter().filter(|it| services.iter().all(|own| own.key != it.key)) {
-        lines.push(format!(
-            "{}: {verb} to generation {}, as generation {}",
-            it.key, it.restores, it.generation
-        ));
+    let reveals = must_reveal || settings.printer.is_terminal();
+    for it in &response.results {
+        if services.iter().all(|own| own.key != it.key) {
+            lines.push(format!(
+                "{}: {verb} to generation {}, as generation {}",
+                it.key, it.restores, it.generation
+            ));
+        } else if must_reveal && !it.changes.is_empty() {
+            lines.push(format!("{}:", it.key.service()));
+        } else {
+            continue;
+        }
         lines.extend(
             it.changes.iter().map(|change| format!("    {}", change_line(change, reveals))),
         );
