@@ -36,6 +36,7 @@ const STATUS_FIELDS: &[&str] = &[
     "awaitsPeers",
     "container",
     "containerId",
+    "dependencies",
     "dockerName",
     "engineState",
     "exposure",

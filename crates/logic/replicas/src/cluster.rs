@@ -24,6 +24,8 @@ struct StatusSummary {
     container_id: String,
     #[serde(default)]
     open_routes: BTreeMap<String, u16>,
+    #[serde(default)]
+    dependencies: Vec<String>,
 }
 
 /// The name field of a member or node record.
@@ -42,6 +44,8 @@ pub(crate) struct Cluster {
     statuses: BTreeMap<ReplicaKey, BTreeMap<u64, RemoteStatus>>,
     /// The routes that each replica was last reported to serve on another node.
     pub(crate) open_routes: BTreeMap<ReplicaKey, BTreeMap<String, u16>>,
+    /// The dependencies of the replicas on other nodes that have any, as `GROUP.NAME`.
+    pub(crate) dependencies: BTreeMap<ReplicaKey, Vec<String>>,
     /// Volume locations by replica.
     pub(crate) locations: BTreeMap<ReplicaKey, ReplicaVolumes>,
     /// The revision at which each assignment was written.
@@ -152,8 +156,20 @@ impl Cluster {
     }
 
     fn put_status(&mut self, replica: ReplicaKey, node: u64, summary: StatusSummary) -> Effect {
-        let StatusSummary { state, ready, generation, engine_state, container_id, open_routes } =
-            summary;
+        let StatusSummary {
+            state,
+            ready,
+            generation,
+            engine_state,
+            container_id,
+            open_routes,
+            dependencies,
+        } = summary;
+        if dependencies.is_empty() {
+            self.dependencies.remove(&replica);
+        } else {
+            self.dependencies.insert(replica.clone(), dependencies);
+        }
         if open_routes.is_empty() {
             self.open_routes.remove(&replica);
         } else {
@@ -179,6 +195,7 @@ impl Cluster {
         }
         if of_replica.is_empty() {
             self.statuses.remove(&replica);
+            self.dependencies.remove(&replica);
         }
         Effect::Reported(replica, true)
     }

@@ -28,6 +28,7 @@ mod power_off;
 mod primary;
 mod records;
 mod rejoin;
+mod removal_order;
 mod replica_entry;
 mod restrictions;
 mod secrets;

@@ -280,7 +280,7 @@ impl<R: Records> NodeState<R> {
     }
 
     /// Returns the replicas that are waiting for a dependency in `group`. Others check their
-    /// dependencies when they reach that step.
+    /// dependencies when they reach that step. Removals that wait for a dependent are included.
     pub(crate) fn dependents_of(&self, group: &str) -> Vec<ReplicaKey> {
         let is_waiting = |entry: &ReplicaEntry| {
             matches!(
@@ -290,7 +290,10 @@ impl<R: Records> NodeState<R> {
         };
         self.entries
             .iter()
-            .filter(|(_, entry)| is_waiting(entry) && entry.dependency_groups.contains(group))
+            .filter(|(_, entry)| {
+                (is_waiting(entry) && entry.dependency_groups.contains(group))
+                    || entry.replica.has_leaving_dependents
+            })
             .map(|(key, _)| key.clone())
             .collect()
     }

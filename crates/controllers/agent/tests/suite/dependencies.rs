@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use smr_engine::Program;
-use smr_model::{ReasonCode, ReplicaState};
+use smr_model::{Kind, ObjectKey, ReasonCode, ReplicaState};
 
-use crate::support::{Node, Statuses, containers, containers_in};
+use crate::support::{CHANGING, Node, Statuses, calls_of, containers, containers_in, kim};
 
 const SECRET: &str = "kind: secret\nmeta: {group: data, name: s}\nspec: {data: {key: v}}\n";
 
@@ -113,4 +113,26 @@ async fn dependents_wait_for_a_job_to_complete_and_name_a_failed_one() {
     node.until("it starts after the job", is_up).await;
     let ended = node.engine.container("data-job-1").unwrap().finished_at;
     assert!(node.engine.container("shop-web-1").unwrap().started_at >= ended);
+}
+
+#[tokio::test]
+async fn services_that_are_removed_together_stop_before_their_dependencies() {
+    let node = Node::start().await;
+    let spec = "stopTimeout: 1s\ndependencies: [{group: shop, name: db}]";
+    node.engine.set_program("shop-web-1", Program::forever().ignoring_stop_signal());
+    node.apply(&(containers("db", "1", 1, "") + &containers("web", "1", 1, spec))).await;
+    node.until_running(&["shop-db-1", "shop-web-1"]).await;
+
+    let expected = [node.id("shop-web-1"), node.id("shop-db-1")];
+    node.engine.take_calls();
+
+    let keys = ["db", "web"].map(|name| ObjectKey::new(Kind::Containers, "shop", name));
+    node.control.objects().delete_all(keys.into(), None, &kim()).await.unwrap();
+    node.assign().await;
+    node.until("both are gone", Statuses::is_empty).await;
+
+    let calls = calls_of(&node.engine.take_calls(), &CHANGING);
+    let mut order: Vec<String> = calls.into_iter().map(|call| call.target).collect();
+    order.dedup();
+    assert_eq!(order, expected);
 }

@@ -153,7 +153,7 @@ impl Node {
     }
 
     /// Assigns every replica to this node.
-    async fn assign(&self) -> u64 {
+    pub(crate) async fn assign(&self) -> u64 {
         assign(&self.control, |_| 1).await
     }
 

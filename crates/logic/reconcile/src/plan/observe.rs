@@ -49,6 +49,7 @@ impl Replica {
             locations: VolumeLocations::default(),
             data: DataFacts::default(),
             has_stopping_one_offs: false,
+            has_leaving_dependents: false,
             status,
             memory: PlannerState::default(),
             busy: None,
