@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_mins(2);
 const APPLY: &str = "smrctl apply . --wait";
 const CLIENT: &str = "shop/shop-client-1";
 
-/// Each server starts as a follower of the service's name, and the test elects the primary.
+/// The first server starts as the primary, and the others as followers of the service's name.
 fn project(version: u32) -> String {
     format!(
         "name: shop
@@ -21,8 +21,13 @@ services:
   client: {{image: 'smr-examples/redis:1', command: sleep 3600, stop_signal: SIGKILL}}
   db:
     image: 'smr-examples/redis:1'
-    command: redis-server --dir /data --protected-mode no --repl-diskless-sync-delay 0 --replicaof db 6379
-    environment: {{VERSION: '{version}'}}
+    command:
+      - sh
+      - -c
+      - |
+        [ $$SLOT = 1 ] || set -- --replicaof db 6379
+        exec redis-server --dir /data --protected-mode no --repl-diskless-sync-delay 0 $$@
+    environment: {{VERSION: '{version}', SLOT: '{{{{.Task.Slot}}}}'}}
     healthcheck: {{test: [CMD, redis-cli, ping], interval: 2s}}
     volumes: ['data:/data']
     deploy: {{replicas: 3}}
@@ -66,16 +71,29 @@ fn clients_follow_the_primary_and_members_stop_in_turn() -> Result<()> {
     let [first, second, _] = hosts[..] else { panic!("{hosts:?}") };
     hosts.sort_unstable();
     assert_eq!(hosts, [1, 2, 3]);
-    assert!(sh(node, CLIENT, "timeout 2 redis-cli -h db ping").is_err(), "a follower has answered");
 
     // A client that only waits must learn that its server is no longer the primary.
-    elect(node, 1)?;
     sh(node, CLIENT, "(redis-cli -h db subscribe news; echo ended) >/tmp/idle 2>&1 &")?;
     eventually("the subscriber", || sh(node, CLIENT, "redis-cli -h db pubsub channels"), "news")?;
     sh(node, CLIENT, "redis-cli -h shop-db-1 replicaof shop-db-2 6379")?;
-    elect(node, 2)?;
     eventually("the reset", || sh(node, CLIENT, "cat /tmp/idle"), "ended")?;
+    let waited = laptop.run(APPLY)?;
+    assert!(waited.code != 0 && waited.stderr.contains("`primary` check, so"), "{waited:?}");
+    assert!(node.ok(&["events", "shop"])?.contains("exited with code 1"));
+    assert!(sh(node, CLIENT, "timeout 2 redis-cli -h db ping").is_err(), "a follower has answered");
+
+    elect(node, 2)?;
     assert_eq!(node.ok(&["ps", "shop"])?.matches("primary").count(), 1);
+
+    // The first server returns as a primary, and would discard what it accepts.
+    let identity = || sh(node, CLIENT, "redis-cli -h db info server | grep run_id");
+    let elected = identity()?;
+    laptop.ok("smrctl restart shop/shop-db-1 --wait")?;
+    let primaries = || Ok(node.ok(&["ps", "shop"])?.matches("primary").count().to_string());
+    eventually("two primaries", primaries, "2")?;
+    assert_eq!(identity()?, elected);
+    sh(node, CLIENT, "redis-cli -h shop-db-1 replicaof shop-db-2 6379")?;
+    eventually("one primary", primaries, "1")?;
 
     laptop.write("compose.yaml", &project(2))?;
     laptop.ok(APPLY)?;

@@ -28,6 +28,8 @@ const MIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// An effectively infinite timeout that can be added to an instant without overflow.
 const MAX_TIMEOUT: Duration = Duration::from_hours(24 * 365);
+/// The exit code of a shell that cannot find a program.
+const COMMAND_NOT_FOUND: i64 = 127;
 /// Timeout of a single readiness attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A container on this node accepts or refuses a connection well within this time.
@@ -221,10 +223,13 @@ pub(crate) async fn liveness(engine: &dyn ContainerEngine, id: &str, probes: &[P
 }
 
 /// Repeats the check for the primary until it is dropped, and calls `report` with each new result.
+///
+/// A check that times out says nothing. If it cost a busy primary its clients, they could go to a former
+/// one that has yet to notice. A primary that hangs loses them to its successor anyway.
 pub(crate) async fn follow_primary(
     engine: &dyn ContainerEngine,
     PrimaryCheck { container, probe }: &PrimaryCheck,
-    report: impl Fn(bool),
+    report: impl Fn(Result<(), String>),
 ) {
     let mut ticks = tokio::time::interval(probe.interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -232,13 +237,17 @@ pub(crate) async fn follow_primary(
     let mut last = None;
     loop {
         ticks.tick().await;
-        let passes = match attempt(engine, container, probe, probe.timeout).await {
+        let started = Instant::now();
+        let result = match attempt(engine, container, probe, probe.timeout).await {
+            Ok(()) => Ok(()),
+            Err(_) if started.elapsed() >= probe.timeout => continue,
             // The controller learns of an exit by itself, and a container outlives a restart of its engine.
             Err(ProbeError::ContainerGone(_)) => continue,
-            result => result.is_ok(),
+            Err(ProbeError::Retry(why)) => Err(why),
+            Err(_) => Err("its health check does not pass".to_owned()),
         };
-        if last.replace(passes) != Some(passes) {
-            report(passes);
+        if last.replace(result.is_ok()) != Some(result.is_ok()) {
+            report(result);
         }
     }
 }
@@ -298,6 +307,9 @@ async fn run_command(
             Err(ProbeError::Retry(format!("command timed out after {limit:?}")))
         }
         Ok(outcome) if outcome.exit_code == 0 => Ok(()),
+        Ok(outcome) if outcome.exit_code == COMMAND_NOT_FOUND => Err(ProbeError::Retry(format!(
+            "command exited with code {COMMAND_NOT_FOUND}: the image lacks a program that it calls"
+        ))),
         // Omit the output, which may echo secret arguments.
         Ok(outcome) => {
             Err(ProbeError::Retry(format!("command exited with code {}", outcome.exit_code)))

@@ -197,6 +197,9 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
         ));
     }
     let response = client.patch(&key, &json!({"spec": {"replicas": replicas}})).await?;
+    for warning in &response.warnings {
+        settings.printer.note(format_args!("warning: {}", warning.message));
+    }
     settings.printer.line(format_args!("{key}: {}", count(replicas as usize, "replica")))?;
     let next = if definition.pointer("/meta/owner").is_some() { "sync" } else { "apply" };
     settings.printer.note(format_args!(

@@ -229,6 +229,8 @@ impl Service<'_> {
             RiskCause::StandbyMissing
         } else if self.count() > 1 {
             RiskCause::SharedData
+        } else if self.spec.members.is_some() {
+            RiskCause::OneMember
         } else if peers.nth(MIN_UNDECLARED_MEMBERS - 2).is_some() {
             RiskCause::UndeclaredMembers
         } else {

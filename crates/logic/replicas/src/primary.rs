@@ -3,11 +3,14 @@
 //! The check runs every second for as long as a container serves. As an action it would keep the
 //! replica busy, so the driver repeats it on the side, and reports only changes.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use smr_model::{MemberRole, ReplicaKey};
 use smr_reconcile::Probe;
 
 use crate::{Command, Controller, Records, controller::event, replica_entry::ReplicaEntry};
+
+/// A server that is still loading fails the check too. One that passes within this time was not chosen.
+const MIN_FOLLOWER_TIME: SignedDuration = SignedDuration::from_secs(10);
 
 /// The check that tells whether a container is the primary of its members.
 #[derive(Clone, PartialEq, Eq)]
@@ -62,26 +65,29 @@ impl<R: Records> Controller<R> {
         now: Timestamp,
         key: &ReplicaKey,
         container: &str,
-        passes: bool,
+        result: Result<(), String>,
     ) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
         let is_current = entry.primary_check.as_ref().is_some_and(|it| it.container == container);
-        let promoted = entry.known_follower.as_deref() == Some(container);
-        if is_current && !passes {
-            entry.known_follower = Some(container.to_owned());
-        }
+        let Some(role) = entry.replica.status.role.as_mut().filter(|_| is_current) else { return };
+        let first_failure = entry.known_follower.as_ref().filter(|it| it.0 == container);
+        let first_failure = first_failure.map(|it| it.1);
 
-        let role = &mut entry.replica.status.role;
-        if !is_current || role.is_none_or(|it| it.is_primary() == passes) {
-            return;
-        }
-
-        let (new, kind) = if passes {
-            (MemberRole::Primary { since: now, promoted }, "primary")
-        } else {
-            (MemberRole::Follower { since: now }, "follower")
+        let change = match result {
+            Ok(()) if role.is_primary() => return,
+            Ok(()) => {
+                let promoted = first_failure.is_some_and(|at| at + MIN_FOLLOWER_TIME <= now);
+                *role = MemberRole::Primary { since: now, promoted };
+                event(key, now, "primary", "")
+            }
+            Err(why) => {
+                entry.known_follower = Some((container.to_owned(), first_failure.unwrap_or(now)));
+                if role.is_primary() {
+                    *role = MemberRole::Follower { since: now };
+                }
+                event(key, now, "follower", &entry.mask.foreign(&why))
+            }
         };
-        *role = Some(new);
-        self.report(key, vec![event(key, now, kind, "")]);
+        self.report(key, vec![change]);
     }
 }

@@ -51,8 +51,8 @@ pub(crate) struct ReplicaEntry {
     pub(crate) secret_rewrite: SecretRewrite,
     /// The check that the driver repeats for it.
     pub(crate) primary_check: Option<crate::PrimaryCheck>,
-    /// The last container that has failed that check.
-    pub(crate) known_follower: Option<String>,
+    /// The last container that has failed that check, and when it first did.
+    pub(crate) known_follower: Option<(String, Timestamp)>,
 }
 
 pub(crate) struct Rendering {

@@ -109,8 +109,8 @@ pub use large_file::{LARGE_FILES_REPOSITORY, LargeFile, MAX_LARGE_BYTES};
 pub use location::{LocatedVolume, ReplicaVolumes, VolumeClaim, VolumeOrigin};
 pub use mask::{Mask, MaskedText, alias_of};
 pub use members::{
-    ClusterMember, DataLayout, MEMBERS_LABEL, MemberFacts, MemberReport, MemberRole, MemberState,
-    StopCause, keep_primary, may_stop, members_in_labels,
+    ClusterMember, DataLayout, Election, MEMBERS_LABEL, MemberFacts, MemberReport, MemberRole,
+    MemberState, StopCause, keep_primary, may_stop, members_in_labels,
 };
 pub use mobility::{
     DataMount, MOVABLE_LABEL, Mobility, VolumeFacts, VolumeScope, is_same_path, is_system_path,

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 pub use self::{
     labels::{MEMBERS_LABEL, members_in_labels},
-    role::{MemberRole, keep_primary},
+    role::{Election, MemberRole, keep_primary},
     turn::{ClusterMember, MemberFacts, MemberReport, MemberState, StopCause, may_stop},
 };
 use crate::spec::{ContainersSpec, VolumeType};

@@ -141,6 +141,8 @@ reason_codes! {
     MoveQueued: Nobody,
     /// It leaves its node once the other members of its set are ready.
     MemberAway: Nobody,
+    /// In a wait: no member of its set passes the `primary` check.
+    NoPrimary: Application,
     /// It is a step or migration, and ends on its drained node.
     StepRunning: Nobody,
     /// It is moving between nodes. The spelling is part of the API.

@@ -234,4 +234,24 @@ impl ServiceVerdict {
             }
         }
     }
+
+    /// Adds whether a ready service's set of `members` has the primary that its clients need.
+    pub fn add_election(&mut self, members: &[&ReplicaStatus], now: Timestamp) {
+        let election = smr_model::Election::of(members).filter(|it| it.primaries == 0);
+        let Some(election) = election.filter(|_| self.status.state.is_up()) else { return };
+        if now < election.deadline() {
+            let message = "waiting for a member to pass the `primary` check";
+            self.status = ReleaseStatus::new(ReleaseState::Progressing, message);
+            return;
+        }
+
+        let own = members.iter().find(|it| it.key.name == self.key.name && it.ready);
+        self.broken.get_or_insert_default().extend(own.map(|member| {
+            let group = &member.key.group;
+            let message =
+                format!("{}; `smrctl events {group}` shows how it fails", election.fault());
+            let reason = smr_model::Reason::new(smr_model::ReasonCode::NoPrimary, message);
+            BrokenReplica { key: member.key.clone(), reason }
+        }));
+    }
 }

@@ -53,6 +53,8 @@ pub enum RiskCause {
     SharedData,
     /// The same, and it looks like a member of a cluster without being declared as one.
     UndeclaredMembers,
+    /// The same, and it is the only member of its set.
+    OneMember,
     /// Several members of its set are on that node, and no majority is elsewhere.
     MembersTogether,
     /// It asks for a standby, and has none that could take over.

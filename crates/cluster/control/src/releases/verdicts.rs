@@ -38,6 +38,9 @@ impl ReleasesHandle<'_> {
             self.add_surplus(&verdict.key, &views, &mut list)?;
             let wanted = views.iter().filter(|view| view.assignment.is_some());
             verdict.add_present_state(wanted.map(|view| &view.status), now());
+            if let Some(member) = views.iter().find(|view| view.status.role.is_some()) {
+                self.add_election(&member.status, verdict)?;
+            }
         }
         list.items = items;
 
@@ -49,6 +52,19 @@ impl ReleasesHandle<'_> {
             list.items.extend(self.replica_verdicts(&key, &replicas)?);
         }
         Ok(list)
+    }
+
+    /// The set of a member may span several services.
+    fn add_election(
+        self,
+        member: &smr_model::ReplicaStatus,
+        verdict: &mut ServiceVerdict,
+    ) -> Result<(), Error> {
+        let (_, views) = self.control.replicas().replica_views(Some(&member.key.group), None)?;
+        let statuses = views.iter().map(|view| &view.status);
+        let set: Vec<_> = statuses.filter(|it| it.member_set == member.member_set).collect();
+        verdict.add_election(&set, now());
+        Ok(())
     }
 
     /// Returns only whether the services and releases have become ready, by the leader's verdicts. This is for

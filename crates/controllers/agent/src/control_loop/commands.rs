@@ -235,10 +235,10 @@ impl ControlLoop {
 
         let (engine, messages) = (Arc::clone(&self.deps.engine), self.deps.messages.clone());
         tokio::spawn(end.run_until_cancelled_owned(async move {
-            let report = |passes| {
+            let report = |result| {
                 let (key, container) = (key.clone(), check.container.clone());
                 let _ = messages.send(Message::Change(Box::new(move |replicas| {
-                    replicas.primary_checked(Timestamp::now(), &key, &container, passes);
+                    replicas.primary_checked(Timestamp::now(), &key, &container, result);
                 })));
             };
             crate::probes::follow_primary(engine.as_ref(), &check, report).await;

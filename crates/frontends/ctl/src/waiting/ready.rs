@@ -178,7 +178,7 @@ async fn failure(
     let is_down = state == ReleaseState::Failed
         && verdict.rollout.is_some()
         && own.peek().is_some_and(|first| first.state != ReplicaState::Failed)
-        && own.all(|replica| !replica.may_serve());
+        && !wait.seen.values().any(|it| it.key.object() == verdict.key && it.may_serve());
 
     let has_failed = matches!(state, ReleaseState::Failed | ReleaseState::RolledBack);
     if has_failed && wait.has_project_words && wait.release_of(&verdict.key.group).is_some() {

@@ -31,9 +31,10 @@ pub(super) fn line(
 
 fn effect(cause: RiskCause, is_one: bool) -> &'static str {
     let (of_one, of_several) = match cause {
-        RiskCause::Data | RiskCause::UndeclaredMembers | RiskCause::Unknown => {
-            ("waits for its node", "wait for their node")
-        }
+        RiskCause::Data
+        | RiskCause::UndeclaredMembers
+        | RiskCause::OneMember
+        | RiskCause::Unknown => ("waits for its node", "wait for their node"),
         RiskCause::SharedData => (
             "waits for the one node that has its replicas and their data",
             "wait for the one node that has their replicas and data",
@@ -69,6 +70,7 @@ fn remedy(cause: RiskCause, is_compose: bool) -> &'static str {
         RiskCause::UndeclaredMembers => {
             "declare them as members if they form one cluster, or else add a standby"
         }
+        RiskCause::OneMember => "add more members",
         RiskCause::MembersTogether => "give each member its own node, with `smrctl volume move`",
         RiskCause::StandbyMissing => "see `smrctl volume ls`",
         RiskCause::ManualFailover => "add `failoverAfter`",

@@ -194,7 +194,7 @@ fn members_survive_unless_they_share_a_node_that_leaves_no_majority() {
     }
     assert_eq!(replicas(&[1, 2, 2]), ["db node-2 MembersTogether"]);
     assert_eq!(replicas(&[1, 1, 2, 3]), ["db node-1 MembersTogether"]);
-    assert_eq!(replicas(&[1]), ["db node-1 Data"]);
+    assert_eq!(replicas(&[1]), ["db node-1 OneMember"]);
 
     let services = |nodes: [u64; 3]| {
         let members = ["a", "b", "c"].into_iter().zip(nodes);

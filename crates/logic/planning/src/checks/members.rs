@@ -36,6 +36,9 @@ impl Planner<'_> {
             if services.iter().any(|(it, _)| self.is_changed(it)) {
                 messages.extend(self.too_few_nodes(set, services)?);
                 messages.extend(unchecked(set, services));
+                for service in services {
+                    messages.extend(self.surplus_primary(service)?);
+                }
             }
         }
         for services in same_image.values().filter(|it| it.len() >= MIN_LOOKALIKES) {
@@ -75,6 +78,22 @@ impl Planner<'_> {
         Ok(Some(format!(
             "`{group}/{name}` has {count} members, and nodes for only {nodes} of them: {result}; add nodes"
         )))
+    }
+
+    /// A scale removes the highest numbers, whatever their role.
+    fn surplus_primary(&self, (definition, spec): &Service<'_>) -> Result<Option<String>, Error> {
+        let (meta, count) = (&definition.meta, spec.replica_count());
+        let (_, views) = self.replica_views(Some(&meta.group), Some(&meta.name))?;
+        let primary = views.iter().map(|it| &it.status).find(|it| {
+            count > 0 && it.key.index > count && it.role.is_some_and(|role| role.is_primary())
+        });
+        Ok(primary.map(|it| {
+            format!(
+                "this removes the primary, `{}`, so clients wait for an election; a switchover beforehand \
+                 avoids that",
+                it.key
+            )
+        }))
     }
 
     /// Speaks once, when the services are created.

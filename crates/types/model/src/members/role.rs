@@ -1,8 +1,13 @@
 //! Which member of a set gets the clients.
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+use crate::ReplicaStatus;
+
+/// How long an election may take, and a former primary to notice its result.
+const ELECTION_TIME: SignedDuration = SignedDuration::from_secs(30);
 
 /// What the `primary` check says about a member.
 #[derive(
@@ -55,9 +60,64 @@ pub fn keep_primary<T>(replicas: &mut Vec<T>, role: impl Fn(&T) -> Option<Member
     replicas.retain(|replica| role(replica) == best);
 }
 
+/// A set that has not exactly one primary. Followers are healthy, so no replica's state shows that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Election {
+    /// How many running members pass the check: none, or several.
+    pub primaries: usize,
+    /// When a member last changed.
+    pub since: Timestamp,
+}
+
+impl Election {
+    /// Returns `None` if all is well, or if no member runs: those then have problems of their own.
+    pub fn of(members: &[&ReplicaStatus]) -> Option<Self> {
+        let running = || members.iter().filter(|it| it.ready && !it.node_down);
+        let roles: Vec<MemberRole> = running().map(|it| it.role).collect::<Option<_>>()?;
+        let primaries = roles.iter().filter(|it| it.is_primary()).count();
+
+        let changes = members.iter().filter_map(|it| it.role).map(MemberRole::since);
+        let starts = running().map(|it| it.since).max()?;
+        (primaries != 1).then(|| Self { primaries, since: changes.fold(starts, Ord::max) })
+    }
+
+    /// Returns when it has lasted too long.
+    pub fn deadline(self) -> Timestamp {
+        self.since + ELECTION_TIME
+    }
+
+    /// Says what is wrong after the deadline.
+    pub fn fault(self) -> &'static str {
+        match self.primaries {
+            0 => "no member passes the `primary` check, so its clients get no answer",
+            _ => "several members pass the `primary` check, and only one of them gets the clients",
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_election_lasts_while_not_exactly_one_running_member_is_the_primary() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let member = |role| {
+            let status = ReplicaStatus::new(crate::ReplicaKey::new("shop", "db", 1), "n", 1, at(5));
+            ReplicaStatus { ready: true, role, ..status }
+        };
+        let follower = member(Some(MemberRole::Follower { since: at(1) }));
+        let primary = member(Some(MemberRole::Primary { since: at(9), promoted: true }));
+        let lost = ReplicaStatus { node_down: true, ..primary.clone() };
+        let election = |primaries, second| Some(Election { primaries, since: at(second) });
+
+        assert_eq!(Election::of(&[&follower, &primary]), None);
+        assert_eq!(Election::of(&[&follower, &follower]), election(0, 5));
+        assert_eq!(Election::of(&[&follower, &lost]), election(0, 9));
+        assert_eq!(Election::of(&[&primary, &primary]), election(2, 9));
+        assert_eq!(Election::of(&[&lost]), None);
+        assert_eq!(Election::of(&[&follower, &member(None)]), None, "a rollout adds the check");
+    }
 
     #[test]
     fn the_latest_primary_gets_the_clients_and_a_follower_never_does() {
