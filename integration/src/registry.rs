@@ -132,11 +132,16 @@ impl<'lab> Registry<'lab> {
     /// removes it from the engine, and returns the full reference. The engine has the image
     /// briefly, so call this before anything needs it.
     pub fn push(&self, name: &str, version: &str) -> Result<String> {
+        self.push_from("busybox:latest", name, version)
+    }
+
+    /// Like [`push`](Self::push), on top of another image of the engine.
+    pub fn push_from(&self, base: &str, name: &str, version: &str) -> Result<String> {
         let reference = format!("{ADDRESS}/{name}");
         let docker = self.lab.docker();
         let maker = docker.run(
             "registry-maker",
-            "busybox:latest",
+            base,
             &["sh", "-c", &format!("echo {version} >/version")],
         )?;
         docker.call("POST", &format!("/containers/{maker}/wait"), None)?;

@@ -13,6 +13,8 @@ use crate::{Client, Error};
 
 /// Timeout for requests that query the engines.
 const ENGINE_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for asking the registries of all images, some of which may not answer.
+const CHECK_TIMEOUT: Duration = Duration::from_mins(10);
 /// Timeout for uploading an image to a node and loading it into the engine.
 const UPLOAD_TIMEOUT: Duration = Duration::from_hours(6);
 
@@ -27,6 +29,16 @@ impl Client {
     pub async fn kept_images(&self) -> Result<KeptImageList, Error> {
         let client = self.with_response_timeout(ENGINE_QUERY_TIMEOUT);
         client.call(&endpoints::LIST_KEPT_IMAGES, [], &(), ()).await
+    }
+
+    /// Asks the registries for newer images and tags of a group's services, or of all.
+    pub async fn check_images(
+        &self,
+        group: Option<&str>,
+    ) -> Result<smr_wire::ImageCheckList, Error> {
+        let query = smr_wire::ImageCheckQuery { group: group.map(str::to_owned) };
+        let client = self.with_response_timeout(CHECK_TIMEOUT);
+        client.call(&endpoints::CHECK_IMAGES, [], &query, ()).await
     }
 
     /// Lists the images that were built for a project.

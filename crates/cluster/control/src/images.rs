@@ -3,6 +3,7 @@
 //! Here belongs what asks a registry or an engine about an image, or records the answer.
 
 pub(crate) mod builds;
+pub(crate) mod checks;
 pub(crate) mod keepers;
 pub(crate) mod platforms;
 pub(crate) mod pushed;
@@ -11,6 +12,8 @@ pub(crate) mod recorded;
 pub(crate) mod registries;
 pub(crate) mod replacements;
 pub(crate) mod resolve;
+pub(crate) mod updates;
+pub(crate) mod users;
 
 use crate::Control;
 

@@ -196,6 +196,10 @@ impl ClusterView {
         let troubles = control.scan(TROUBLES.query())?.kvs;
         self.troubles = TROUBLES.readable(&troubles).map(|(node, it, _)| (node, it)).collect();
 
+        let checks = control.scan(smr_keyspace::IMAGE_CHECKS.query())?.kvs;
+        let checks = smr_keyspace::IMAGE_CHECKS.readable(&checks);
+        self.news = checks.filter_map(|(service, it, _)| Some((service, it.news?))).collect();
+
         let releases = control.scan(RELEASES.query())?.kvs;
         let releases = RELEASES.readable(&releases).map(|(group, it, _)| (group, it));
         self.releases = releases.collect();

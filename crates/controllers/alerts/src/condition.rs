@@ -54,6 +54,8 @@ pub(crate) struct ClusterView {
     pub(crate) stopped: BTreeMap<ObjectKey, ReleaseStatus>,
     pub(crate) gitops: Vec<GitopsView>,
     pub(crate) jobs: Vec<smr_wire::JobView>,
+    /// The last message about each service's image.
+    pub(crate) news: BTreeMap<ServiceKey, smr_model::ImageNews>,
     pub(crate) data: Vec<DataProblem>,
     pub(crate) opened_ports: Vec<smr_control::OpenedPorts>,
     pub(crate) hazards: Vec<StoredHazard>,
@@ -184,6 +186,8 @@ pub(crate) struct Evaluation {
     pub(crate) removed: BTreeSet<ProblemSubject>,
     /// Objects whose alerts resolve as soon as they are healthy.
     pub(crate) resolved_at_once: BTreeSet<ProblemSubject>,
+    /// Messages that are no problems.
+    pub(crate) news: BTreeMap<ServiceKey, smr_model::ImageNews>,
     /// When the result changes although the state does not.
     pub(crate) expires_at: Option<Timestamp>,
 }
@@ -232,6 +236,7 @@ impl ClusterView {
     pub(crate) fn evaluate(&self, active: &BTreeSet<ProblemSubject>, now: Timestamp) -> Evaluation {
         let mut evaluation = Evaluation {
             removed: self.removed(active, now),
+            news: self.news.clone(),
             resolved_at_once: active.iter().filter(|it| it.resolves_at_once()).cloned().collect(),
             ..Evaluation::default()
         };

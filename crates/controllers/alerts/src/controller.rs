@@ -42,6 +42,7 @@ impl Alerting {
             GITOPS.range(),
             SITES.range(),
             SCHEDULES.range(),
+            smr_keyspace::IMAGE_CHECKS.range(),
             VOLUME_DATA.range(),
             COPIES.range(),
             smr_keyspace::ASIDE_COPIES.range(),

@@ -3,6 +3,8 @@
 //! Alerts are persisted, so that the next leader continues from them. The times at which conditions
 //! were first observed are kept only in memory and restart with a new leader.
 
+mod news;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -96,6 +98,7 @@ impl AlertState {
         now: Timestamp,
     ) -> Option<Timestamp> {
         let mut wake = Vec::from_iter(evaluation.expires_at);
+        self.post(&evaluation.news, now);
         self.failing_since.retain(|object, _| !evaluation.is_healthy(object));
         self.healthy_since.retain(|object, _| evaluation.is_healthy(object));
         // Update active alerts, and fire those whose condition has lasted long enough.
@@ -157,6 +160,8 @@ impl AlertState {
                 alert.ended,
                 alert.last_notifications.get(receiver).map(|notification| notification.state),
             ) {
+                (_, Some(NotificationState::FiringSent)) if news::is_news(alert) => {}
+                _ if news::is_news(alert) => pending.fired.push(alert.clone()),
                 // The problem has cleared; report it only if it returns before the alert resolves.
                 (None, _) if self.healthy_since.contains_key(&alert.object) => {}
                 (
@@ -255,7 +260,7 @@ impl AlertState {
                     notification.state != NotificationState::ResolvedSent
                 })
             };
-            let all_notified = !receivers.iter().any(is_unnotified);
+            let all_notified = !news::is_news(alert) && !receivers.iter().any(is_unnotified);
             let end =
                 alert.changed_at + if all_notified { FLAP_WINDOW } else { UNNOTIFIED_RETENTION };
             if end > now {

@@ -163,7 +163,7 @@ fn has_jobs(object: &KeyValue) -> bool {
         spec: BTreeMap<String, Option<IgnoredAny>>,
     }
     smr_keyspace::decode(object).is_ok_and(|Record { definition }| {
-        ["schedule", "jobs", "backup", "standby"]
+        ["schedule", "jobs", "backup", "standby", "autoUpdate"]
             .iter()
             .any(|field| definition.spec.contains_key(*field))
     })

@@ -101,6 +101,7 @@ async fn run_controllers(term: Term) {
     controllers.spawn(named("cleaning", garbage_collection::run(term.clone())));
     controllers.spawn(named("finished", finished::run(term.clone())));
     controllers.spawn(named("jobs", crate::jobs::run(term.clone())));
+    controllers.spawn(named("image updates", crate::image_updates::run(term.clone())));
     controllers.spawn(named("drained", drained::run(term.clone())));
     controllers.spawn(named("encryption", encryption::run(term.clone())));
     controllers.spawn(named("services", service_addresses::run(term.clone())));

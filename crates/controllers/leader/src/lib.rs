@@ -18,6 +18,7 @@ mod error;
 mod finished;
 mod garbage_collection;
 mod health;
+mod image_updates;
 mod jobs;
 mod leader;
 mod members;

@@ -109,6 +109,7 @@ fn action(method: &str, path: &str) -> String {
         ("POST", ["take-overs"]) => "take over".to_owned(),
         ("POST", ["operations" | "copies"]) => "operate on a volume".to_owned(),
         ("POST", [kind @ ("users" | "tokens")]) => format!("create a {}", singular(kind)),
+        ("POST", ["images", "checks"]) => "check for newer images".to_owned(),
         ("PUT", ["images", "pushed"]) => "push an image".to_owned(),
         ("DELETE", ["images", "pushed"]) => "remove a pushed image".to_owned(),
 

@@ -1,6 +1,7 @@
 //! `image`: pushes images from the local Docker to the cluster, and lists the images of all nodes.
 
 pub(crate) mod build;
+pub(crate) mod check;
 pub(crate) mod docker_host;
 
 use std::{

@@ -68,6 +68,7 @@ pub mod version;
 mod volume;
 mod wait_state;
 mod waiting;
+mod words;
 
 use futures_util::future::Either;
 use smr_cli_runtime::{
@@ -169,7 +170,10 @@ pub fn client(settings: &Settings, mut command: ClientCommand) -> Outcome {
         ClientCommand::Events(args) => block_on(events::run(settings, args)),
         ClientCommand::Top(args) => block_on(top::run(settings, args)),
         ClientCommand::Alerts(args) => block_on(alerts::run(settings, args)),
-        ClientCommand::Images(output) => block_on(ps::images(settings, output.output)),
+        ClientCommand::Images(args) if args.check => {
+            block_on(image::check::run(settings, args.output.output))
+        }
+        ClientCommand::Images(args) => block_on(ps::images(settings, args.output.output)),
         ClientCommand::Image(command) => block_on(image::run(settings, command)),
         ClientCommand::Registry(command) => block_on(registry::run(settings, command)),
         ClientCommand::Node(args) => block_on(match args.command {

@@ -13,6 +13,10 @@ const RULES: &[(&Route, &[&str])] = &[
     (&endpoints::GET_REPLICA.route, &["stale"]),
     (&endpoints::READ_DEBUG_LOG.route, &["tail"]),
     (&endpoints::GET_PROJECT.route, &["stale"]),
+    (&endpoints::LIST_VARIABLES.route, &["stale"]),
+    (&endpoints::LIST_PROJECT_BACKUPS.route, &["stale"]),
+    (&endpoints::LIST_OPERATIONS.route, &["stale"]),
+    (&endpoints::ACT_ON_PROJECT.route, &[]),
     (&endpoints::GET_ROLLOUT.route, &["stale"]),
     (&endpoints::EXPLAIN_PLACEMENT.route, &["stale"]),
     (&endpoints::LIST_EVENTS.route, &["resource", "limit", "since", "brief", "stale"]),
@@ -20,6 +24,7 @@ const RULES: &[(&Route, &[&str])] = &[
     (&endpoints::LIST_SURVIVAL.route, &["stale"]),
     (&endpoints::LIST_VOLUMES.route, &["stale"]),
     (&endpoints::LIST_JOBS.route, &["stale"]),
+    (&endpoints::LIST_IMAGE_CHECKS.route, &["group"]),
     (&endpoints::GET_JOB.route, &["stale"]),
     (&endpoints::CHANGE_JOB.route, &[]),
     (&endpoints::GET_PAST_USAGE.route, &["of", "nodes"]),
@@ -120,6 +125,7 @@ mod tests {
             (Method::PUT, "nodes/1/program", ""),
             (Method::DELETE, "nodes/1", ""),
             (Method::DELETE, "projects/shop", ""),
+            (Method::GET, "projects/shop/variables/values", ""),
             (Method::POST, "gitops/shop/main/commits", ""),
             (Method::GET, "objects/a/../../backup", ""),
             (Method::GET, "replicas/%2e%2E/backup", ""),
@@ -153,6 +159,7 @@ mod tests {
             (Method::POST, "routes/*.example.com/renew", ""),
             (Method::POST, "alerts/test", ""),
             (Method::POST, "rollback", ""),
+            (Method::POST, "projects/shop/actions", ""),
         ] {
             assert!(passes(method.clone(), path, query, false), "{method} {path}");
             assert!(!passes(method.clone(), path, query, true), "{method} {path}");

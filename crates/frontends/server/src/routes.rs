@@ -16,6 +16,7 @@ mod objects;
 mod one_offs;
 mod placement;
 mod programs;
+mod project_actions;
 mod reach;
 mod reachability;
 mod relayed;
@@ -70,6 +71,8 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::PLAN_IMAGE_PUSH, images::plan),
         bind(&endpoints::PUSH_IMAGE, images::push),
         bind(&endpoints::LIST_KEPT_IMAGES, images::kept),
+        bind(&endpoints::LIST_IMAGE_CHECKS, images::checks),
+        bind(&endpoints::CHECK_IMAGES, images::check),
         bind(&endpoints::LIST_BUILDS, images::builds),
         bind(&endpoints::FORGET_IMAGE, images::forget),
         bind(&endpoints::GET_CLUSTER, cluster::status),
@@ -122,6 +125,8 @@ pub(crate) fn bindings() -> [Binding; endpoints::ALL.len()] {
         bind(&endpoints::LIST_VARIABLES, variables::list),
         bind(&endpoints::GET_VARIABLE_VALUES, variables::values),
         bind(&endpoints::PATCH_VARIABLES, variables::patch),
+        bind(&endpoints::ACT_ON_PROJECT, project_actions::act),
+        bind(&endpoints::LIST_PROJECT_BACKUPS, project_actions::backups),
         bind(&endpoints::ROLL_BACK, placement::roll_back),
         bind(&endpoints::PURGE_VERSIONS, placement::purge),
         bind(&endpoints::EXPLAIN_PLACEMENT, placement::explain),

@@ -134,6 +134,7 @@ named_fields! {
         volumes: List<Mount>,
         volumes_from: List<String>,
         working_dir: String,
+        x_auto_update as "x-auto-update": RawValue,
         x_backup as "x-backup": RawValue,
         x_canary as "x-canary": Count,
         x_jobs as "x-jobs": RawValue,

@@ -1,5 +1,5 @@
 //! Decides which runs a scheduled job gets, and what becomes of them. Start at [`decide`].
-//! [`schedules_in_labels`] reads the schedules of Docker's clients.
+//! [`schedules_in_labels`] reads the schedules of Docker's clients. [`updates`] decides the steps of image updates.
 //!
 //! Out of scope: due times (`smr-model`), storing a decision (`smr-operations`), and starting a run
 //! (`smr-agent`).
@@ -13,6 +13,7 @@ mod runs;
 mod schedules;
 #[cfg(test)]
 mod tests;
+pub mod updates;
 
 use std::collections::BTreeSet;
 

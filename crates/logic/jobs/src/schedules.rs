@@ -1,7 +1,7 @@
 //! The jobs that a definition has.
 
 use smr_model::{
-    DataJob, OWN_JOB, ObjectKey,
+    DataJob, OWN_JOB, ObjectKey, UPDATE_JOB,
     docker_names::is_container_key,
     spec::{ContainersSpec, Schedule},
 };
@@ -19,7 +19,8 @@ pub fn schedules<'a>(object: &ObjectKey, spec: &'a ContainersSpec) -> Vec<(&'a s
         DataJob::OF_BACKUP.map(|job| (job.name(), backup.schedule_of(job, name(job))))
     });
     let standby = spec.standby.iter().map(|standby| (DataJob::Standby.name(), standby.schedule()));
-    own.chain(commands).chain(data).chain(standby).collect()
+    let update = spec.auto_update.iter().map(|update| (UPDATE_JOB, update.schedule()));
+    own.chain(commands).chain(data).chain(standby).chain(update).collect()
 }
 
 /// Returns the schedule of one job. Any object can be moved, so the move job needs no declaration.

@@ -86,6 +86,11 @@ tables! {
         writers: &[Leader, User], worker: Nothing, encrypted: &[],
         removed_with: Some(Kind::Containers),
     }
+    /// What a registry last said about the tag of each service, and its update in progress.
+    IMAGE_CHECKS[Service]: smr_model::ImageCheck = "/smr/image-check/" {
+        writers: &[Leader, User], worker: Nothing, encrypted: &[],
+        removed_with: Some(Kind::Containers),
+    }
     /// Empty. It exists once the messages are gone that older versions stored unmasked about runs.
     RUNS_MASKED: Raw = "/smr/runs-masked" {
         writers: &[Leader], worker: Nothing, encrypted: &[],

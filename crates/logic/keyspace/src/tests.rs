@@ -81,6 +81,7 @@ fn an_object_takes_only_its_own_rows_with_it() {
         Op::delete("/smr/replica-stop/g/n"),
         prefix("/smr/run/g/n/"),
         prefix("/smr/schedule/g/n/"),
+        Op::delete("/smr/image-check/g/n"),
         prefix("/smr/job-run/g/n/"),
     ];
     assert_eq!(removals(&object).collect::<Vec<_>>(), expected);

@@ -87,8 +87,8 @@ pub fn is_scale_only(old: &Definition, new: &Definition) -> bool {
                 let marks: Vec<_> = marks.collect();
                 let label = spec.labels.remove(crate::MOVABLE_LABEL);
                 let movable = (std::mem::take(&mut spec.movable), label, marks);
-                let members = spec.members.take();
-                Some(((outside, annotations, movable, members), definition))
+                let for_leader = (spec.members.take(), spec.auto_update.take());
+                Some(((outside, annotations, movable, for_leader), definition))
             }
             _ => None,
         }

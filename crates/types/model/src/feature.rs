@@ -67,11 +67,13 @@ fn new_container_fields(spec: &ContainersSpec) -> Vec<String> {
     let fields = [
         ("volumesFrom", !spec.volumes_from.is_empty()),
         ("standby.together", spec.standby.as_ref().is_some_and(|it| it.together)),
+        ("autoUpdate", spec.auto_update.is_some()),
         ("postStart", !spec.post_start.is_empty()),
         ("members", spec.members.is_some()),
         ("preStop", !spec.pre_stop.is_empty()),
         ("healthcheck", spec.healthcheck.as_ref().is_some_and(|it| it.inherits_command())),
         ("networkOptions", spec.engine.networks_with_fixed_address().next().is_some()),
+        ("updatedLimits", !spec.engine.updated_limits.is_empty()),
     ];
     let used = fields.iter().filter(|it| it.1).map(|(name, _)| format!("spec.{name}"));
 

@@ -156,8 +156,9 @@ pub use run::{
     Mount, MountKind, NetworkAttachment, PortBinding, Protocol, RegistryAuth, SecretFile, Ulimit,
 };
 pub use schedule::{
-    Copied, CopiedVolume, DataJob, DataTask, JobKey, JobProgress, JobRun, JobRunState, JobState,
-    MoveTask, OWN_JOB, PartStage, ProjectPart, ProjectRestore, RestoreMode, Snapshot, Task,
+    Copied, CopiedVolume, DataJob, DataTask, ImageCheck, ImageNews, ImageUpdate, JobKey,
+    JobProgress, JobRun, JobRunState, JobState, MoveTask, OWN_JOB, PartStage, ProjectPart,
+    ProjectRestore, RestoreMode, Snapshot, Task, UPDATE_JOB,
 };
 pub use schema::json_schema;
 pub use service_addresses::{FormerServiceAddresses, ServiceAddresses};

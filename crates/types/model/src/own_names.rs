@@ -33,6 +33,7 @@ const LABEL: &str = "io.smr.";
 
 /// The names that users write. `x-ports` and `x-pre_deploy` are read too, but are those of uncloud.
 const OWN_NAMES: &[OwnName] = &[
+    ("x-auto-update", &[Service]),
     ("x-backup", &[Service, TopLevel]),
     ("x-canary", &[Service]),
     ("x-jobs", &[Service]),

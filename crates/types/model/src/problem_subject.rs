@@ -44,6 +44,8 @@ pub enum ProblemSubject {
     OpenedPorts(ServiceKey),
     /// `host/NODE`: the settings of a node's host.
     Host(String),
+    /// `image/GROUP/NAME`: news about a service's image. It is sent once, and is no problem.
+    Image(ServiceKey),
     /// `job/GROUP/NAME[/JOB]`: a job, a backup or a copy.
     Job(JobKey),
     /// `join/NODE`: a node that has the join token of another cluster.
@@ -133,6 +135,7 @@ impl ProblemSubject {
             | Self::Unsafe(ObjectKey { group, name, .. })
             | Self::Data { service: ServiceKey { group, name }, .. }
             | Self::Guard(ServiceKey { group, name })
+            | Self::Image(ServiceKey { group, name })
             | Self::OpenedPorts(ServiceKey { group, name })
             | Self::Primary(ServiceKey { group, name })
             | Self::Rollout(ServiceKey { group, name })
@@ -147,6 +150,7 @@ impl ProblemSubject {
         match self {
             Self::Data { .. }
             | Self::Guard(_)
+            | Self::Image(_)
             | Self::OpenedPorts(_)
             | Self::Receiver(_)
             | Self::Release(_)
@@ -221,6 +225,7 @@ impl ProblemSubject {
             },
             ["guard", group, name] => Self::Guard(ServiceKey::new(group, name)),
             ["guard", group, name, "take-over"] => Self::OpenedPorts(ServiceKey::new(group, name)),
+            ["image", group, name] => Self::Image(ServiceKey::new(group, name)),
             ["job", group, name] => job(group, name, OWN_JOB),
             ["job", group, name, own] => job(group, name, own),
             ["primary", group, set] => Self::Primary(ServiceKey::new(group, set)),
@@ -255,6 +260,7 @@ impl fmt::Display for ProblemSubject {
             Self::Guard(service) => write!(f, "guard/{service}"),
             Self::OpenedPorts(service) => write!(f, "guard/{service}/take-over"),
             Self::Host(node) => write!(f, "host/{node}"),
+            Self::Image(service) => write!(f, "image/{service}"),
             Self::Job(job) => write!(f, "job/{job}"),
             Self::Join(node) => write!(f, "join/{node}"),
             Self::Lag(node) => write!(f, "lag/{node}"),
@@ -308,7 +314,7 @@ mod tests {
         example.com/v2/kind/gitops/shop/apps guard/shop/web guard/shop/web/take-over host/n1 job/shop/db \
         job/shop/db/volume.backup lag/n1 link/n1 node/n1 port/n1 receiver/ops release/shop rollout/shop/web \
         route/shop.test site/shop/web store/n1 trust/certificate/authority trust/n1 unsafe/containers/shop/web \
-        join/n1 user/kim";
+        join/n1 user/kim image/shop/web";
 
     #[test]
     fn every_name_is_written_as_it_was_read() {

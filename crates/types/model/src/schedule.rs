@@ -7,6 +7,7 @@
 
 mod backup;
 mod expression;
+mod image_update;
 mod operation;
 pub(crate) mod pipes;
 mod project;
@@ -15,6 +16,7 @@ mod spec;
 mod standby;
 
 pub use backup::{Backup, BackupCheck, BackupMode, BackupTargetSpec, Keep, Mistake};
+pub use image_update::{AutoUpdate, ImageCheck, ImageNews, ImageUpdate, UPDATE_JOB};
 pub use operation::{DataJob, DataTask, RestoreMode, Snapshot, Task};
 pub use project::{PartStage, ProjectPart, ProjectRestore};
 pub use run::{JobKey, JobProgress, JobRun, JobRunState, JobState, OWN_JOB};

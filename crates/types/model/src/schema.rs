@@ -110,7 +110,9 @@ fn schema(shape: &Shape) -> Value {
             let short = json!({"type": "string", "examples": ["shop.example.com"]});
             json!({"anyOf": [short, object(inner)]})
         }
-        Shape::Object(inner) if ["Schedule", "BackupCheck"].contains(&inner.title.as_str()) => {
+        Shape::Object(inner)
+            if ["Schedule", "BackupCheck", "AutoUpdate"].contains(&inner.title.as_str()) =>
+        {
             json!({"anyOf": [{"type": "string", "examples": ["30 2 * * *"]}, object(inner)]})
         }
         Shape::Object(inner) => object(inner),

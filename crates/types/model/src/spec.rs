@@ -17,8 +17,8 @@ mod other;
 mod placement;
 
 pub use crate::schedule::{
-    Backup, BackupCheck, BackupMode, BackupTargetSpec, Calendar, CalendarError, Job, JobPlace,
-    Keep, Missed, Mistake, Overlap, Schedule, Standby,
+    AutoUpdate, Backup, BackupCheck, BackupMode, BackupTargetSpec, Calendar, CalendarError, Job,
+    JobPlace, Keep, Missed, Mistake, Overlap, Schedule, Standby,
 };
 pub use bridge_options::{ENCRYPTED_OPTION, HOST_BINDING_OPTION, network_restriction};
 pub use containers::{
@@ -28,7 +28,7 @@ pub use containers::{
 };
 pub use data::DataSpec;
 pub use emptied::is_emptied;
-pub use engine_options::{CONTAINER_OPTIONS, EngineOptions, HOST_CONFIG_KEYS};
+pub use engine_options::{CONTAINER_OPTIONS, EngineOptions, HOST_CONFIG_KEYS, UPDATABLE_KEYS};
 pub use files::{FileInfo, Permissions, ResourceMount, SecretChange, SecretMount};
 pub use hooks::Hook;
 pub use ingress::{

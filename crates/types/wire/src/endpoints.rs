@@ -181,6 +181,16 @@ endpoints! {
         access: Viewer, stale: true, timeout: true,
         query: (), body: (), response: Json<ImageList>;
 
+    /// List the newer images and tags that registries last reported for each service.
+    LIST_IMAGE_CHECKS: Get "/api/v1/images/checks",
+        access: Viewer, stale: false, timeout: true,
+        query: crate::ImageCheckQuery, body: (), response: Json<crate::ImageCheckList>;
+
+    /// Ask registries for newer images and tags, and store their answers.
+    CHECK_IMAGES: Post "/api/v1/images/checks",
+        access: Operator, stale: false, timeout: false,
+        query: crate::ImageCheckQuery, body: (), response: Json<crate::ImageCheckList>;
+
     /// List events; with `follow`, stream them as lines (`StreamItem`).
     LIST_EVENTS: Get "/api/v1/events",
         access: Viewer, stale: true, timeout: true,
@@ -485,6 +495,16 @@ endpoints! {
     PATCH_VARIABLES: Patch "/api/v1/projects/{name}/variables",
         access: Operator, stale: false, timeout: true,
         query: (), body: Json<VariablesPatch>, response: Json<VariablesChanged>;
+
+    /// Plan or carry out a stop, start, backup, restore or change of variables of a project.
+    ACT_ON_PROJECT: Post "/api/v1/projects/{name}/actions",
+        access: Operator, stale: false, timeout: true,
+        query: (), body: Json<ProjectActionRequest>, response: Json<ProjectPlan>;
+
+    /// Get the backups of a project that its action `listBackups` has found.
+    LIST_PROJECT_BACKUPS: Get "/api/v1/projects/{name}/backups",
+        access: Viewer, stale: true, timeout: true,
+        query: (), body: (), response: Json<ProjectBackupList>;
 
     /// Return objects or projects to their last good release.
     ROLL_BACK: Post "/api/v1/rollback",

@@ -18,6 +18,7 @@ mod field_change;
 mod gitops;
 mod history;
 mod http_routes;
+mod image_checks;
 mod images;
 mod jobs;
 mod log_cursor;
@@ -25,6 +26,7 @@ mod network;
 mod node;
 mod objects;
 mod placement;
+mod project_actions;
 mod reach;
 mod releases;
 mod replicas;
@@ -32,6 +34,7 @@ mod rollout;
 pub mod routes;
 mod secret;
 mod stream;
+mod summary;
 mod survival;
 mod take_overs;
 mod upgrade;
@@ -73,6 +76,7 @@ pub use http_routes::{
     AcmeSettings, AcmeSettingsPatch, CertificateProblem, CertificateProblemCode, CertificateSource,
     GuardCheck, RouteCertificate, RouteList, RouteRenewal, RouteView, WebRoot,
 };
+pub use image_checks::{ImageCheckList, ImageCheckQuery, ImageCheckView};
 pub use images::{
     BuildList, BuildQuery, BuiltImage, ImageForget, ImageForgotten, ImagePush, ImagePushPlan,
     ImagePushQuery, ImagePushed, KeptImage, KeptImageList, StoredImage, StoredImageList,
@@ -100,6 +104,10 @@ pub use placement::{
     FilterRefusal, NodeVerdict, PlacedReplica, PlacementExplanation, PlacementPlan, PlanAction,
     PlannedReplica,
 };
+pub use project_actions::{
+    ListedBackup, ProjectAction, ProjectActionRequest, ProjectBackupList, ProjectPlan,
+    dependency_name, in_start_order,
+};
 pub use reach::{ReachOutcome, ReachRequest, ReachResponse, ReachResult};
 pub use releases::{
     AppliedRelease, AwaitedRemoval, AwaitedService, BrokenReplica, ObjectVerdict, ProjectList,
@@ -115,6 +123,10 @@ pub use rollout::{
 };
 pub use secret::Secret;
 pub use stream::{EventList, EventQuery, StreamItem, WatchEvent, WatchKind, WatchQuery, Watched};
+pub use summary::{
+    Level, NodeSummary, ProjectSummary, ReadyCount, ServiceSummary, Standing, Summary,
+    SummaryInput, SummaryService, Totals,
+};
 pub use survival::{ProjectSurvival, RiskCause, SurvivalList, SurvivalRisk};
 pub use take_overs::{
     HandBackQuery, NeighbourList, NodeNeighbours, SwarmServices, TakeOverLease, TakeOverLeaseState,

@@ -39,6 +39,26 @@ pub trait Registries: Send + Sync {
         Box::pin(async { None })
     }
 
+    /// Like [`head_digest`](Self::head_digest), with the reason for a refusal. Returns `None` if only the
+    /// engine may get an answer.
+    fn tag_digest(
+        &self,
+        _image: String,
+        _auth: Option<RegistryAuth>,
+    ) -> BoxFuture<'static, Option<Result<String, LookupFailure>>> {
+        Box::pin(async { None })
+    }
+
+    /// Returns at most `limit` tags of the image's repository, and whether it has more.
+    fn tags(
+        &self,
+        _image: String,
+        _auth: Option<RegistryAuth>,
+        _limit: usize,
+    ) -> BoxFuture<'static, Result<(Vec<String>, bool), LookupFailure>> {
+        Box::pin(async { Ok((Vec::new(), false)) })
+    }
+
     /// Returns at least those images on a node that one of `references` names, or `None` if the
     /// node does not respond.
     fn node_images(

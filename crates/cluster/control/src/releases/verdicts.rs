@@ -156,7 +156,11 @@ impl ReleasesHandle<'_> {
     }
 
     /// Judges the release that began with `generation`, or with 0 the current one.
-    fn service_verdict(self, key: &ObjectKey, generation: u64) -> Result<ServiceVerdict, Error> {
+    pub(crate) fn service_verdict(
+        self,
+        key: &ObjectKey,
+        generation: u64,
+    ) -> Result<ServiceVerdict, Error> {
         let stored =
             self.control.stored_object(key)?.filter(|object| object.generation >= generation);
         let Some(object) = stored else { return Ok(removed(key)) };

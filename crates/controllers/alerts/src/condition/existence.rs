@@ -58,6 +58,7 @@ impl ClusterView {
             | ProblemSubject::Cluster
             | ProblemSubject::Data { .. }
             | ProblemSubject::Guard(_)
+            | ProblemSubject::Image(_)
             | ProblemSubject::OpenedPorts(_)
             | ProblemSubject::Receiver(_)
             | ProblemSubject::Release(_)

@@ -1,4 +1,4 @@
-//! Listing of pack versions.
+//! Listing of tags, such as the versions of a pack.
 
 use std::cmp::Ordering;
 
@@ -17,20 +17,35 @@ const PAGE_SIZE: usize = 1000;
 /// Maximum number of pages. A longer list would be of no use to a user.
 const MAX_PAGES: usize = 100;
 
+/// The longest valid tag. Longer ones would only fill the memory.
+const MAX_TAG_BYTES: usize = 128;
+
 impl Client {
     /// Lists the tags of a repository in the registry's order.
     ///
     /// # Errors
     /// Fails if the repository does not exist or the registry is unreachable.
     pub async fn tags(&self, repository: &str) -> Result<Vec<String>, Error> {
+        Ok(self.first_tags(repository, MAX_PAGES * PAGE_SIZE).await?.0)
+    }
+
+    /// Lists at most `limit` tags from at most 100 pages, and returns whether there are more.
+    ///
+    /// # Errors
+    /// Fails if the repository does not exist or the registry is unreachable.
+    pub async fn first_tags(
+        &self,
+        repository: &str,
+        limit: usize,
+    ) -> Result<(Vec<String>, bool), Error> {
         #[derive(Deserialize)]
         struct Page {
             tags: Option<Vec<String>>,
         }
-        let mut tags = Vec::new();
+        let mut tags = Vec::<String>::new();
         let mut next = Some(self.url(repository, &format!("tags/list?n={PAGE_SIZE}"))?);
         for _ in 0..MAX_PAGES {
-            let Some(url) = next.take() else { break };
+            let Some(url) = next.take_if(|_| tags.len() < limit) else { break };
             let request = self.request(Method::GET, url);
             let response = self.send(&request).await?;
             match response.status() {
@@ -54,9 +69,11 @@ impl Client {
             let body = self.read_body(response, MANIFEST_LIMIT, "the list of tags", |_| ()).await?;
             let page = serde_json::from_slice::<Page>(&body)
                 .map_err(|_| self.protocol_error("invalid tag list"))?;
-            tags.extend(page.tags.unwrap_or_default());
+            tags.extend(page.tags.into_iter().flatten().filter(|tag| tag.len() <= MAX_TAG_BYTES));
         }
-        Ok(tags)
+        let has_more = next.is_some() || tags.len() > limit;
+        tags.truncate(limit);
+        Ok((tags, has_more))
     }
 }
 

@@ -34,6 +34,19 @@ async fn a_token_is_fetched_where_the_registry_says_and_used_again() {
 }
 
 #[tokio::test]
+async fn an_endless_list_of_tags_is_cut_off() {
+    for (page, tags, requests) in [(r#"{"tags":["1","2"]}"#, 5, 3), (r#"{"tags":[]}"#, 0, 100)] {
+        let next = "Link: <?last=2>; rel=\"next\"\r\n";
+        let registry = Canned::start(move |_, _, _| (200, next.to_owned(), page.to_owned())).await;
+        let (found, has_more) = client(&registry.name, None).first_tags("a/b", 5).await.unwrap();
+        assert_eq!(
+            (found.len(), has_more, registry.asked.lock().unwrap().len()),
+            (tags, true, requests)
+        );
+    }
+}
+
+#[tokio::test]
 async fn passwords_are_not_sent_without_encryption_to_others() {
     let token = |_: &str, _: &str, _: &str| (200, String::new(), r#"{"token":"t"}"#.to_owned());
     let other = Canned::start_at("127.0.0.2", token).await;

@@ -122,7 +122,7 @@ Examples:
     /// Show who changed something, entered a container or revealed a secret
     Audit(super::AuditArgs),
     /// Show the images of replicas
-    Images(OutputArg),
+    Images(super::ImagesArgs),
     /// Push images to the cluster without a registry, and show which nodes have them
     #[command(subcommand)]
     Image(ImageCommand),
@@ -209,7 +209,7 @@ pub struct VariableArgs {
     /// Also run the services of this Compose profile; `*` enables all profiles
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
-    /// Compose project name, used as the group
+    /// Name of the Compose project, instead of the one in its files
     #[arg(long, short, value_name = "NAME")]
     pub project_name: Option<String>,
     /// Additional CA certificates to trust for `oci://` sources, in PEM format
@@ -233,6 +233,9 @@ pub struct FileFlag {
 pub struct ApplyArgs {
     #[command(flatten)]
     pub source: SourceArgs,
+    /// Whether services that a user has stopped are started, as `up` does.
+    #[arg(skip)]
+    pub starts_stopped: bool,
     /// Build the Compose services that have `build` with `docker buildx`, and send their images first;
     /// `--build=web,worker` builds only these
     #[arg(long, value_name = "SERVICE", num_args = 0.., require_equals = true, value_delimiter = ',')]
@@ -494,6 +497,9 @@ pub enum ContainerPart {
 pub struct RestartArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
+    /// Further services or replicas
+    #[arg(index = 2, value_name = "MORE", value_parser = super::target)]
+    pub more: Vec<ObjectRef>,
     /// Restart an object only if its registry has a different image for the tag, and use that image
     #[arg(long)]
     pub pull: bool,
@@ -512,6 +518,9 @@ pub struct RestartArgs {
 pub struct LogsArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
+    /// Further services or replicas
+    #[arg(index = 2, value_name = "MORE", value_parser = super::target)]
+    pub more: Vec<ObjectRef>,
     /// Show the logs of the previous container, for example after a crash
     #[arg(short, long, conflicts_with = "follow")]
     pub previous: bool,

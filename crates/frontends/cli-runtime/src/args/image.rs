@@ -6,6 +6,17 @@ use clap::{Args, Subcommand};
 
 use super::OutputArg;
 
+/// Arguments of `images`.
+#[derive(Debug, Args)]
+pub struct ImagesArgs {
+    /// Ask the registries for newer images and tags of each service; this changes no service
+    #[arg(long)]
+    pub check: bool,
+    /// The output format.
+    #[command(flatten)]
+    pub output: OutputArg,
+}
+
 /// Commands of `image`.
 #[derive(Debug, Subcommand)]
 pub enum ImageCommand {

@@ -22,6 +22,20 @@ pub(super) async fn kept(State(api): State<Api>) -> Result<Json<KeptImageList>, 
     Ok(Json(api.control.images().kept_images().await?))
 }
 
+pub(super) async fn checks(
+    State(api): State<Api>,
+    Query(query): Query<smr_wire::ImageCheckQuery>,
+) -> Result<Json<smr_wire::ImageCheckList>, Failure> {
+    Ok(Json(api.control.images().image_checks(query.group.as_deref()).await?))
+}
+
+pub(super) async fn check(
+    State(api): State<Api>,
+    Query(query): Query<smr_wire::ImageCheckQuery>,
+) -> Result<Json<smr_wire::ImageCheckList>, Failure> {
+    Ok(Json(api.control.images().check_images(query.group.as_deref()).await?))
+}
+
 pub(super) async fn builds(
     State(api): State<Api>,
     Query(query): Query<BuildQuery>,

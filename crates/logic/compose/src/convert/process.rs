@@ -75,7 +75,7 @@ impl Converter<'_> {
                 if matches!(other, "refresh" | "daily" | "weekly")
                     || other.starts_with("every_") =>
             {
-                let hint = "`smrctl restart --pull` checks for a newer image";
+                let hint = "`x-auto-update` updates the image on a schedule";
                 let message =
                     format!("`{other}` has no effect: the image is pulled only if it is missing");
                 self.warning(name, "pull_policy", &policy.location, &message, hint);

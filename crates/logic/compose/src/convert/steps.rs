@@ -188,6 +188,7 @@ fn job(project: &Project, name: &str, service: &Service, step: &Located<Step>) -
         pre_start: None,
         pre_stop: None,
         scale: None,
+        x_auto_update: None,
         x_backup: None,
         x_canary: None,
         x_jobs: None,

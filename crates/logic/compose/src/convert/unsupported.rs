@@ -166,7 +166,7 @@ fn harmless_fields(service: &Service) -> [UnsupportedField<'_>; 6] {
             "pull_refresh_after",
             location_of(service.pull_refresh_after.as_ref()),
             "has no effect",
-            "`smrctl restart --pull` checks for a newer image",
+            "`x-auto-update` updates the image on a schedule",
         ),
     ]
 }

@@ -366,6 +366,18 @@ fn inherited(field: &str, top: &str, services: &str) -> Value {
 }
 
 #[test]
+fn automatic_updates_have_short_forms_and_steps_do_not_inherit_them() {
+    let services = "
+  web: {image: i, x-auto-update: '0 4 * * *', pre_start: [{command: [migrate]}]}
+  db: {image: i, volumes: ['data:/data'], x-auto-update: notify}
+  cache: {image: i, x-auto-update: off}";
+    assert_eq!(
+        inherited("autoUpdate", "", services),
+        json!({"web": {"cron": "0 4 * * *"}, "db": {"notify": true}})
+    );
+}
+
+#[test]
 fn each_volume_is_saved_by_one_writer_with_the_settings_of_the_project() {
     let services = "
   init: {image: i, volumes: ['files:/files']}

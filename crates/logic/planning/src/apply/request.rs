@@ -55,6 +55,8 @@ pub struct ComposeInput {
     pub projects: Vec<String>,
     /// Whether the definitions are exactly one project, so that what it lacks is an orphan.
     pub is_whole_project: bool,
+    /// Whether they come from a file such as `tools.yaml`, beside the project's usual one.
+    pub is_further_file: bool,
     /// Otherwise, the objects that are services of Compose files.
     pub services: BTreeSet<ObjectKey>,
     /// The services whose profiles are inactive. They are still in the file, so they are no orphans.
@@ -69,6 +71,9 @@ pub struct ComposeInput {
     pub fitted: Option<ProjectData>,
     /// The pushed builds to release.
     pub builds: Vec<BuiltImage>,
+    /// For an image update, which has no files: the project's group, and the release that it follows.
+    /// The project's name, variables and list of objects stay as they are.
+    pub updated: Option<(String, u64)>,
 }
 
 /// What an apply does with objects that its source no longer has.

@@ -114,6 +114,7 @@ impl Comparison<'_> {
             jobs,
             backup,
             standby,
+            auto_update,
             members,
             update,
             // Compared by its effect, because it has a default.
@@ -212,6 +213,9 @@ impl Comparison<'_> {
         let has_canary = new.update.as_ref().is_some_and(|it| it.canary.is_some());
         if update.as_ref().is_some_and(|it| it.canary.is_some()) && !has_canary {
             self.add(ChangeSubject::Setting, "update", "its canary");
+        }
+        if auto_update.is_some() && new.auto_update.is_none() {
+            self.add(ChangeSubject::Setting, "autoUpdate", "its checks for newer images");
         }
         if members.is_some() && new.members.is_none() {
             self.add(ChangeSubject::Setting, "members", "the rule that its members stop in turn");

@@ -18,7 +18,7 @@ const MISSED: &[(ChangeSubject, &[&str])] = &[
     (File, &["secrets", "secrets/key"]),
     (Mount, &["volumes", "volumes/name", "volumes/subdirectory", "volumes/mountPoint"]),
     (Setting, &["schedule", "volumesFrom", "volumesFrom/name"]),
-    (Setting, &["update", "update/canary"]),
+    (Setting, &["update", "update/canary", "autoUpdate"]),
     (Job, &["jobs", "jobs/name"]),
     (Backup, &["backup", "backup/schedule", "backup/dump", "backup/before"]),
     (Backup, &["backup/keep", "backup/check", "backup/check/command"]),
@@ -57,6 +57,7 @@ fn all_fields(number: u64) -> Value {
             "keep": {"daily": 30}, "check": {"command": [MARKER]},
         },
         "standby": {"every": "1m", "failoverAfter": "5m"},
+        "autoUpdate": {"notify": true},
         "update": {"canary": 1, "parallelism": 2},
         "replicas": 2, "user": "www", "args": [MARKER], "labels": {"team": "a"}, "init": true,
     })

@@ -10,7 +10,9 @@ use smr_keyspace::{DIRECTORIES, OBJECTS, PROJECT_NAMES, PROJECTS, RELEASES};
 use smr_model::{Definition, Kind, ObjectKey, ProjectRelease};
 use smr_state::Compare;
 
-use crate::{ApplyRequest, Error, Planner, ProjectData, TxnPart};
+use crate::{
+    ApplyRequest, Error, Planner, ProjectData, TxnPart, removal::in_use::route_credentials,
+};
 
 /// The rows of the projects in an apply, as they were before it.
 #[derive(Default)]
@@ -54,6 +56,7 @@ impl Planner<'_> {
         let mut projects = StoredProjects { unchanged, ..StoredProjects::default() };
         let mut groups: BTreeSet<String> =
             request.compose.projects.iter().map(|name| smr_model::project_group(name)).collect();
+        groups.extend(request.compose.updated.iter().map(|(group, _)| group.clone()));
 
         // A repository knows its objects by their owner, and needs no list.
         let first = request.definitions.first().or(request.unchanged.first().map(|it| &**it));
@@ -79,6 +82,11 @@ impl Planner<'_> {
 
             let path = RELEASES.key(&group);
             let (release, seen) = self.row_with_revision(&path)?.unzip();
+            // An update would otherwise drop the services of a later release from the project.
+            let number = release.as_ref().map(|it: &ProjectRelease| it.number);
+            if request.compose.updated.as_ref().is_some_and(|(_, it)| Some(*it) != number) {
+                return Err(Error::Contended { key: format!("project {group}") });
+            }
             projects.unchanged.push(path.unchanged(seen.unwrap_or_default()));
             projects.by_group.insert(group, StoredProject { release });
         }
@@ -95,6 +103,30 @@ impl Planner<'_> {
         let mut dropped = self.listed_objects(projects)?;
         dropped.retain(|key| !defined.contains(key) && key.kind != Kind::Volume);
         Ok(dropped)
+    }
+
+    /// Leaves out the passwords of routes that a rollback of one of the `defined` services would need. They stay
+    /// on the project's list, so a later release removes them.
+    pub(crate) fn without_returnable_logins(
+        &self,
+        mut orphans: Vec<ObjectKey>,
+        defined: &BTreeSet<ObjectKey>,
+    ) -> Result<Vec<ObjectKey>, Error> {
+        if orphans.iter().all(|key| key.kind != Kind::Httpauth) {
+            return Ok(orphans);
+        }
+
+        for key in defined.iter().filter(|key| key.kind == Kind::Containers) {
+            // An unreadable object is about to be replaced.
+            let Some(stored) = self.stored_object(key).ok().flatten() else { continue };
+            let earlier = stored.lineage.last_completed.map(|it| self.generation(key, it));
+
+            for object in earlier.transpose()?.flatten().iter().chain([&stored]) {
+                let needed = route_credentials(&object.definition);
+                orphans.retain(|key| key.kind != Kind::Httpauth || !needed.contains(key));
+            }
+        }
+        Ok(orphans)
     }
 
     /// Returns the listed objects that still exist.
@@ -148,7 +180,7 @@ impl Planner<'_> {
             part.claimed_groups.push(group);
         }
 
-        for group in projects.by_group.keys() {
+        for group in projects.by_group.keys().filter(|_| request.compose.updated.is_none()) {
             is_change |= self.check_variables(request, group, all, &mut part)?;
         }
 

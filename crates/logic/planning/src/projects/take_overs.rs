@@ -58,7 +58,8 @@ impl Planner<'_> {
         }
 
         let mut unchanged = Vec::new();
-        for group in request.compose.projects.iter().map(|name| smr_model::project_group(name)) {
+        let groups = request.compose.projects.iter().map(|name| smr_model::project_group(name));
+        for group in groups.chain(request.compose.updated.iter().map(|(group, _)| group.clone())) {
             let stored = self.take_over(&group)?;
             if stored.as_ref().is_some_and(|(record, _)| record.phase.is_active()) {
                 return Err(in_progress(&group));
@@ -90,13 +91,13 @@ impl Planner<'_> {
     }
 
     /// Turns each `container_name` into the name of the container, where the old one had it. Scripts rely on
-    /// the generated names of all other projects, so a new service of those gets a warning instead.
+    /// the generated names of all other projects, so it returns the names that their new services do not get.
     pub(crate) fn name_containers(
         &self,
         definitions: &mut [Definition],
         taken_over: &TakenOver,
-    ) -> Result<Vec<Warning>, Error> {
-        let mut unused = Vec::new();
+    ) -> Result<BTreeMap<ObjectKey, String>, Error> {
+        let mut unused = BTreeMap::new();
         let mut renamed = BTreeMap::new();
 
         for definition in &mut *definitions {
@@ -110,7 +111,7 @@ impl Planner<'_> {
                     spec.engine_name = name;
                 }
                 _ if self.has_row(&smr_keyspace::OBJECTS.key(&key))? => {}
-                _ => unused.push(format!("`{generated}` instead of `{name}`")),
+                _ => drop(unused.insert(key, name)),
             }
         }
 
@@ -127,12 +128,7 @@ impl Planner<'_> {
                 }
             }
         }
-
-        let message = format!(
-            "`container_name` becomes a host name only; give `docker exec` {}",
-            unused.join(", ")
-        );
-        Ok((!unused.is_empty()).then_some(Warning { message }).into_iter().collect())
+        Ok(unused)
     }
 
     /// Gives a service its name on the engine too, if a project that was taken over has that name on a network that

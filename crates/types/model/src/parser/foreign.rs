@@ -47,6 +47,14 @@ pub(super) fn rewrite(title: &str, field: &str, node: &Node) -> Rewritten {
         ("ContainersSpec", "schedule", Content::Scalar { text, .. }) => {
             Rewritten::To(with_content(node, Content::Map(vec![entry(node, "cron", text)])))
         }
+        ("ContainersSpec", "autoUpdate", Content::Scalar { text, .. }) => {
+            let entry = if text == "notify" {
+                entry(node, "notify", "true")
+            } else {
+                entry(node, "cron", text)
+            };
+            Rewritten::To(with_content(node, Content::Map(vec![entry])))
+        }
         ("Backup", "check", Content::Scalar { text, .. }) => {
             Rewritten::To(with_content(node, Content::Map(vec![entry(node, "schedule", text)])))
         }

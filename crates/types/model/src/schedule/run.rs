@@ -226,6 +226,9 @@ impl JobRun {
 
     /// Returns the node that may claim it, if its replica is assigned to `assigned`.
     pub fn node(&self, job: &str, assigned: Option<u64>) -> Option<u64> {
+        if job == super::UPDATE_JOB {
+            return None;
+        }
         let Some(chosen) = self.task.as_ref().map(|it| it.node) else { return assigned };
         match self.decode_task(job) {
             // A restore waits for its replica.

@@ -164,6 +164,9 @@ impl ContainersSpec {
         for (index, job) in self.jobs.iter().enumerate() {
             all.push((format!("spec.jobs[{index}].cron"), job.schedule.clone()));
         }
+        all.extend(
+            self.auto_update.iter().map(|it| ("spec.autoUpdate.cron".to_owned(), it.schedule())),
+        );
         for (job, field) in [(DataJob::Backup, "schedule"), (DataJob::Check, "check.schedule")] {
             let schedule = self.backup.as_ref().map(|it| it.schedule_of(job, ""));
             all.extend(schedule.map(|it| (format!("spec.backup.{field}"), it)));

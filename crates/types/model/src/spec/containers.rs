@@ -190,6 +190,10 @@ pub struct ContainersSpec {
     /// Keeps a copy of its volumes on another node, which can take over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standby: Option<Box<super::Standby>>,
+    /// Looks for newer images behind its tag: `notify`, a cron expression, or a mapping with options. A
+    /// change restarts nothing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_update: Option<Box<super::AutoUpdate>>,
     /// Makes the replicas members of a cluster that replicates itself. A change restarts nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Box<super::Members>>,

@@ -108,6 +108,7 @@ fn forbidden_in_init(init: &ContainersSpec, problems: &mut Problems) {
         ("jobs", !init.jobs.is_empty()),
         ("backup", init.backup.is_some()),
         ("standby", init.standby.is_some()),
+        ("autoUpdate", init.auto_update.is_some()),
         ("members", init.members.is_some()),
         ("postStart", !init.post_start.is_empty()),
         ("preStop", !init.pre_stop.is_empty()),

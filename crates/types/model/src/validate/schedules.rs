@@ -25,6 +25,13 @@ pub(super) fn all(spec: &ContainersSpec, root: &str, problems: &mut Problems) {
     for (field, message, hint) in spec.standby.iter().flat_map(|it| it.mistakes()) {
         problems.error(format!("{root}.standby.{field}"), message, hint);
     }
+    if let Some(update) = &spec.auto_update {
+        let path = format!("{root}.autoUpdate");
+        for (field, message, hint) in update.mistakes(spec) {
+            problems.error(format!("{path}.{field}"), message, hint);
+        }
+        schedule(&update.schedule(), &path, "cron", problems);
+    }
 
     let has_runs = spec.schedule.is_some() || spec.backup.is_some() || spec.standby.is_some();
     if has_runs && spec.replica_count() > MAX_REPLICAS {

@@ -184,6 +184,7 @@ fn without_serving(original: &ContainersSpec) -> ContainersSpec {
         jobs: Vec::new(),
         backup: None,
         standby: None,
+        auto_update: None,
         members: None,
         keep_container: false,
         manual_start: false,
