@@ -104,6 +104,11 @@ impl ClusterAdmin<'_> {
                     self.control.row_with_revision(&settings_key)?.unwrap_or_default();
                 let mut new = patched(&old, patch)?;
                 new.trusted_for = trusted_for.or(new.trusted_for);
+                new.availability_since = match new.availability {
+                    Availability::Active => None,
+                    same if same == old.availability => old.availability_since,
+                    _ => Some(jiff::Timestamp::now()),
+                };
                 let member = self.control.row_with_revision(&member_key)?;
 
                 if let Some(based_on) = based_on {

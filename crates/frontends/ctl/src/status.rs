@@ -30,11 +30,12 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
     let (client, now) = (settings.client()?, Timestamp::now());
     let project = args.project.as_deref().or(settings.only_group.as_deref());
     let since = args.since.seconds(now);
-    let (facts, lacks_quorum) = match read(&client.with_stale_reads(false), since, project).await {
+    let facts = match read(&client.with_stale_reads(false), since, project).await {
         Err(Error::Client(error)) if is_leaderless(&error) => {
-            (read(&client.with_stale_reads(true), since, project).await?, true)
+            let local = read(&client.with_stale_reads(true), since, project).await?;
+            Facts { lacks_quorum: true, ..local }
         }
-        facts => (facts?, false),
+        facts => facts?,
     };
     let selection = project
         .map(|text| Selection::new(settings, text, &facts.projects, &facts.replicas))
@@ -42,7 +43,7 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
     let mut report = Report::new(&facts, project.zip(selection.as_ref()));
 
     // This request has more to tell than the node's own list.
-    if lacks_quorum {
+    if facts.lacks_quorum {
         let reason =
             "start the voting nodes that are down; the rest is what this node last knew".to_owned();
         report.problems.retain(|problem| problem.object != ProblemSubject::Cluster);
@@ -111,6 +112,7 @@ async fn read(client: &Client, since: i64, project: Option<&str>) -> Result<Fact
         releases: releases.unwrap_or_default().items,
         history: history.unwrap_or_default().releases,
         now: Timestamp::now(),
+        lacks_quorum: false,
         problems: problems.items,
         unreleased_variables: problems.unreleased_variables,
         unnotified: problems.unnotified,

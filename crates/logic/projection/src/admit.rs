@@ -182,8 +182,13 @@ impl Worker<'_> {
     fn admit_drain(self, wanted: NodeSettings, txn: &mut Txn) -> Result<Op, Error> {
         let key = NODE_SETTINGS.key(self.id);
         let stored = self.guarded(&key, txn)?.unwrap_or_default();
-        if ShutdownStep::ALL.into_iter().any(|step| stored.after(step) == wanted) {
-            return Ok(key.put(&wanted));
+        // A worker of the previous release drops the time.
+        let is_wanted = |it: &NodeSettings| {
+            *it == NodeSettings { availability_since: it.availability_since, ..wanted.clone() }
+        };
+        let mut steps = ShutdownStep::ALL.into_iter().map(|step| stored.after(step));
+        if let Some(new) = steps.find(is_wanted) {
+            return Ok(key.put(&new));
         }
 
         let stored = stored.after(ShutdownStep::End);
@@ -200,7 +205,15 @@ impl Worker<'_> {
         }
         let drained_itself = is_its_choice && availability == Availability::Drain;
         let moves_volumes = stored.moves_volumes && availability == Availability::Drain;
-        let mut new = NodeSettings { availability, moves_volumes, drained_itself, ..stored };
+        let availability_since =
+            stored.availability_since.filter(|_| availability == stored.availability);
+        let mut new = NodeSettings {
+            availability,
+            availability_since,
+            moves_volumes,
+            drained_itself,
+            ..stored
+        };
         new.set_stops_all(stops_all && availability == Availability::Drain);
         Ok(key.put(&new))
     }

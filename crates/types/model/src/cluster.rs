@@ -210,6 +210,10 @@ impl Member {
 pub struct NodeSettings {
     /// Scheduling availability.
     pub availability: Availability,
+    /// When an administrator cordoned or drained the node. Absent if the node did so itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub availability_since: Option<Timestamp>,
     /// With `drain`: the node is about to be powered off, so replicas that cannot move are stopped
     /// too. Older versions, which lack this field, always stop them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -45,6 +45,7 @@ impl NodeSettings {
             (ShutdownStep::Announce, Some(_)) | (ShutdownStep::Drain | ShutdownStep::End, None) => {
             }
         }
+        new.availability_since.take_if(|_| new.availability != self.availability);
         new
     }
 

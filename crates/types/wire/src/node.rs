@@ -54,6 +54,10 @@ pub struct NodeView {
     /// Scheduling availability.
     #[serde(default)]
     pub availability: Availability,
+    /// When an administrator cordoned or drained it, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub availability_since: Option<jiff::Timestamp>,
     /// Its Raft role; `None` while it is not a Raft member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftRole>,
@@ -104,6 +108,7 @@ impl NodeView {
             member: None,
             health: None,
             availability: Availability::Active,
+            availability_since: None,
             raft: None,
             leader: false,
             lag: None,

@@ -86,6 +86,7 @@ impl NodesHandle<'_> {
             view.member = member;
             view.health = health.remove(&id);
             view.availability = settings.availability;
+            view.availability_since = settings.availability_since;
             view.awaits_address_hook =
                 settings.availability == Availability::Drain && visited.contains(&id);
             view.effective_labels.extend(settings.labels);

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use serde::Serialize;
 use smr_model::{
-    Availability, Event, Health, Kind, ObjectKey, ProblemScope, ProblemSubject, ProjectRelease,
-    ReplicaStatus, ServiceKey, Serving, docker_names::GROUP,
+    Event, Kind, ObjectKey, ProblemScope, ProblemSubject, ProjectRelease, ReplicaStatus,
+    ServiceKey, docker_names::GROUP,
 };
 use smr_wire::{
-    Alert, AppliedRelease, CopyView, NodeView, Object, PastUsage, ProjectSurvival, RouteView,
-    SurvivalRisk, VolumeView,
+    Alert, AppliedRelease, CopyView, NodeView, Object, PastUsage, ProjectSurvival, ReadyCount,
+    RouteView, Standing, Summary, SummaryInput, SummaryService, SurvivalRisk, VolumeView,
 };
 
 use super::recovery::way_back;
@@ -37,6 +37,8 @@ const CHANGES: [&str; 9] = [
 
 pub(super) struct Facts {
     pub(super) now: Timestamp,
+    /// Whether these are only what one node last knew.
+    pub(super) lacks_quorum: bool,
     pub(super) problems: Vec<Alert>,
     pub(super) unreleased_variables: Vec<String>,
     pub(super) unnotified: Option<String>,
@@ -125,6 +127,8 @@ pub(super) struct Incident {
 #[derive(Default, Serialize)]
 pub(super) struct Item {
     pub(super) name: String,
+    /// Its worst problem, or else its state.
+    pub(super) state: String,
     pub(super) ready: usize,
     pub(super) wanted: usize,
     /// Why no replica is wanted.
@@ -165,8 +169,9 @@ impl Report {
             );
         }
         let mut nodes = BTreeMap::<_, Vec<_>>::new();
-        for node in &facts.nodes {
-            nodes.entry(node_state(node)).or_default().push(node.status.name.clone());
+        let summary = view.summary();
+        for node in &summary.nodes {
+            nodes.entry(node.state).or_default().push(node.name.clone());
         }
         let unprotected = facts.volumes.iter().filter(|it| {
             view.includes(&it.group, &it.replica)
@@ -175,7 +180,7 @@ impl Report {
         });
         let without_backup: BTreeSet<_> =
             unprotected.map(|it| view.service(&it.group, &it.replica)).collect();
-        let items = view.items();
+        let items = view.items(&summary);
         let is_unknown = items.is_empty()
             && facts.events.iter().all(|it| !view.includes(&it.object.group, &it.object.name));
         // They come first, because one command ends most of the others.
@@ -215,16 +220,6 @@ impl Report {
             return None;
         };
         self.releases.iter().find(|it| it.group == group)
-    }
-}
-
-fn node_state(node: &NodeView) -> &'static str {
-    match node.availability {
-        _ if node.health.as_ref().is_some_and(|it| it.state == Health::Down) => "down",
-        _ if !node.status.engine_ready => "not ready",
-        Availability::Active => "ready",
-        Availability::Pause => "cordoned",
-        Availability::Drain => "drained",
     }
 }
 
@@ -277,8 +272,7 @@ impl View<'_> {
             }
         }
 
-        let is_ready =
-            |id: u64| nodes.iter().any(|it| it.status.id == id && node_state(it) == "ready");
+        let is_ready = |id: u64| nodes.iter().any(|it| it.status.id == id && it.state() == "ready");
         let usable: Vec<&CopyView> = copies.iter().filter(|it| is_ready(it.node_id)).collect();
         let problems = stranded.into_iter().filter_map(|(project, volumes)| {
             let (reason, command) = way_back(project, &volumes, &usable)?;
@@ -420,7 +414,28 @@ impl View<'_> {
         errors.collect()
     }
 
-    fn items(&self) -> Vec<Item> {
+    fn summary(&self) -> Summary {
+        let Facts { objects, projects, replicas, nodes, problems, .. } = self.facts;
+        let service = |Object { key, generation, updated, .. }: &Object| SummaryService {
+            key: key.service(),
+            project: projects.containing_object(key).to_owned(),
+            is_step: self.is_step(&key.group, &key.name),
+            generation: *generation,
+            changed: *updated,
+        };
+        let services: Vec<_> = objects.iter().map(service).collect();
+
+        Summary::new(&SummaryInput {
+            services: services.iter().collect(),
+            replicas: replicas.iter().collect(),
+            nodes: nodes.iter().collect(),
+            problems: problems.iter().collect(),
+            is_current: !self.facts.lacks_quorum,
+            now: self.facts.now,
+        })
+    }
+
+    fn items(&self, summary: &Summary) -> Vec<Item> {
         let name_of = |key: &ObjectKey| {
             if self.selection.is_some() {
                 self.service(&key.group, &key.name)
@@ -434,7 +449,6 @@ impl View<'_> {
         {
             let item = items.entry(name_of(key)).or_insert_with_key(|name| Item {
                 name: name.clone(),
-                idle: "0/0",
                 project_release: self.project_release(key),
                 is_step: self.selection.is_some() && self.is_step(&key.group, &key.name),
                 ..Item::default()
@@ -450,19 +464,23 @@ impl View<'_> {
                     (*updated, format!("{service}generation {generation}"));
             }
         }
-        for replica in &self.facts.replicas {
-            let Some(item) = items.get_mut(&name_of(&replica.key.object())) else { continue };
-            match replica.reported_serving_state(self.facts.now) {
-                _ if !item.is_step && self.is_step(&replica.key.group, &replica.key.name) => {}
-                Serving::Finished | Serving::Stopped => item.idle = replica.state.as_str(),
-                Serving::Yes => (item.ready, item.wanted) = (item.ready + 1, item.wanted + 1),
-                Serving::Starting
-                | Serving::Retrying { .. }
-                | Serving::Impaired { .. }
-                | Serving::Failed { .. }
-                | Serving::Unknown => item.wanted += 1,
+
+        let mut fill = |name: &str, standing: &Standing, count: &ReadyCount| {
+            let Some(item) = items.get_mut(name) else { return };
+            (item.ready, item.wanted) = (count.ready, count.wanted);
+            item.idle = count.idle.unwrap_or("0/0");
+            item.state.clone_from(&standing.state);
+        };
+        if self.selection.is_some() {
+            for it in &summary.services {
+                fill(&name_of(&it.key.object()), &it.standing, &it.count);
+            }
+        } else {
+            for it in &summary.projects {
+                fill(&it.name, &it.standing, &it.count);
             }
         }
+
         for route in self.facts.routes.iter().filter(|it| it.redirect.is_empty()) {
             items.entry(name_of(&route.object)).and_modify(|it| it.urls.push(url(route)));
         }
