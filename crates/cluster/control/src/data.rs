@@ -9,6 +9,7 @@ pub(crate) mod jobs;
 pub(crate) mod node_volumes;
 pub(crate) mod operations;
 pub(crate) mod plans;
+pub(crate) mod project_backups;
 pub(crate) mod project_files;
 pub(crate) mod projects;
 pub(crate) mod volume_placement;

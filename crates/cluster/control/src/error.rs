@@ -39,6 +39,14 @@ pub enum Error {
         /// What to do instead.
         hint: String,
     },
+    /// The present state of a project or job rules the request out.
+    #[error("{message}")]
+    Refused {
+        /// Why.
+        message: String,
+        /// What to do instead.
+        hint: String,
+    },
     /// No such job.
     #[error("job `{key}` does not exist")]
     NoJob {
@@ -292,6 +300,7 @@ impl Error {
             | Self::NoGeneration { .. } => Code::NotFound,
             Self::Owned { .. }
             | Self::VolumeRefused { .. }
+            | Self::Refused { .. }
             | Self::NameTaken { .. }
             | Self::OlderNode { .. }
             | Self::OlderMember { .. }
@@ -337,7 +346,7 @@ impl Error {
                 Some("send YAML or JSON documents with `kind`, `meta` and `spec`".into())
             }
             Self::Parameter { allowed, .. } => Some(format!("use {allowed}")),
-            Self::VolumeRefused { hint, .. } => Some(hint.clone()),
+            Self::VolumeRefused { hint, .. } | Self::Refused { hint, .. } => Some(hint.clone()),
             Self::NoJob { key } if key.job == smr_model::DataJob::Standby.name() => {
                 Some("give the object a `standby`, such as `standby: {every: 5m}`".to_owned())
             }

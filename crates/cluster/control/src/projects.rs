@@ -2,12 +2,14 @@
 //!
 //! Here belongs what is asked of a project or a repository as a whole, apart from its apply.
 
+pub(crate) mod actions;
 pub(crate) mod data;
 pub(crate) mod gitops;
 pub(crate) mod list;
 pub(crate) mod names;
 pub(crate) mod one_offs;
 pub(crate) mod orphans;
+pub(crate) mod stops;
 pub(crate) mod take_overs;
 pub(crate) mod variables;
 

@@ -3,7 +3,7 @@
 //! `replica::select` decides which replicas a name means, as for `logs`. This adds projects, and names whose
 //! replicas are gone.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use smr_cli_runtime::{
     args::{implied, resource},
@@ -122,23 +122,9 @@ pub(crate) async fn services_of_project(
 }
 
 fn in_start_order(replicas: &[ReplicaStatus]) -> Vec<ObjectRef> {
-    let mut pending: BTreeMap<String, &ReplicaStatus> =
-        replicas.iter().map(|it| (format!("{}.{}", it.key.group, it.key.name), it)).collect();
-    let mut ordered = Vec::new();
-
-    loop {
-        let is_free =
-            |name: &&String| pending[*name].dependencies.iter().all(|it| !pending.contains_key(it));
-        // Of a cycle, any may go first.
-        let next = pending.keys().find(is_free).or(pending.keys().next()).cloned();
-        let Some(ReplicaStatus { key, .. }) = next.and_then(|name| pending.remove(&name)) else {
-            return ordered;
-        };
-        ordered.push(ObjectRef {
-            is_kind_implied: false,
-            ..implied(&format!("{}/{}", key.group, key.name))
-        });
-    }
+    let reference =
+        |service: ServiceKey| ObjectRef { is_kind_implied: false, ..implied(&service.to_string()) };
+    smr_wire::in_start_order(replicas).into_iter().map(reference).collect()
 }
 
 #[cfg(test)]

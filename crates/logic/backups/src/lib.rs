@@ -24,7 +24,7 @@ pub use coverage::Coverage;
 pub use dump_digest::DumpDigest;
 pub use listing::{ListedSnapshot, Listing, choose};
 pub use output::{Line, Status};
-pub use project::{BackupPart, Consistency, ProjectBackup, ProjectListing};
+pub use project::{BackupPart, Consistency, ProjectBackup, ProjectListing, other_image_warning};
 pub use repository::{
     CACHE, DUMP, Exit, OUTGROWN, Repository, SETUP, Series, SnapshotKind, VERIFY, WRITTEN,
     data_path, written_arguments,

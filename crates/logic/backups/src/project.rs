@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use smr_model::{ProjectPart, ReplicaKey, Snapshot, spec::BackupMode};
+use smr_model::{ProjectPart, ReplicaKey, ReplicaStatus, Snapshot, spec::BackupMode};
 
 use crate::choose;
 
@@ -69,9 +69,98 @@ impl ProjectBackup {
     pub fn is_complete(&self) -> bool {
         matches!(self.consistency, Consistency::OneMoment | Consistency::InOrder)
     }
+
+    /// Says what a restore leaves out or gets wrong, if it covers the replicas `restored`.
+    pub fn warnings(
+        &self,
+        restored: &BTreeSet<ReplicaKey>,
+        replicas: &[ReplicaStatus],
+    ) -> Vec<String> {
+        let full_name = |key: &ReplicaKey| format!("{}/{}", key.group, key.generated_name());
+        let mut warnings = Vec::new();
+
+        for BackupPart { key, snapshot } in &self.parts {
+            let (name, id) = (full_name(key), &snapshot.id);
+            if restored.contains(key) {
+                let own = replicas.iter().filter(|it| it.key == *key);
+                warnings.extend(other_image_warning(&name, snapshot, own));
+            } else {
+                warnings.push(format!(
+                    "the data of {name} is in no volume, and stays as it is; once that runs, \
+                     `smrctl volume restore {name} --snapshot {id}` restores it"
+                ));
+            }
+        }
+        warnings.extend(self.gone.iter().map(full_name).map(|name| {
+            format!(
+                "the backup also has {name}, which is not restored, because it is gone or has no `backup`"
+            )
+        }));
+        if self.consistency == Consistency::Unrelated {
+            warnings
+                .push("these snapshots may be of different moments, and not fit together".into());
+        }
+        warnings
+    }
+}
+
+/// Warns if one of the replicas with this name runs another image than the one whose files a snapshot has.
+pub fn other_image_warning<'a>(
+    name: &str,
+    snapshot: &Snapshot,
+    replicas: impl IntoIterator<Item = &'a ReplicaStatus>,
+) -> Option<String> {
+    let Snapshot { id, image: then, mode, .. } = snapshot;
+    if then.is_empty() || *mode == BackupMode::Dump {
+        return None;
+    }
+    let now = replicas.into_iter().map(|it| &it.image).find(|it| !it.is_empty() && *it != then)?;
+    Some(format!(
+        "snapshot {id} has the files of `{then}`, but {name} runs `{now}`; if that cannot open them, \
+         deploy `{then}` first"
+    ))
 }
 
 impl ProjectListing {
+    /// Adds the replicas of a service with the snapshots of its repository, or of its namesake's in the
+    /// project `from`.
+    pub fn add(&mut self, replicas: Vec<ReplicaKey>, snapshots: &[Snapshot], from: Option<&str>) {
+        for key in replicas {
+            let source = ReplicaKey::new(from.unwrap_or(&key.group), &key.name, key.index);
+            let names = [source.generated_name(), key.generated_name()];
+            let own = snapshots.iter().filter(|it| names.contains(&it.replica)).cloned().collect();
+            self.0.insert(key, own);
+        }
+    }
+
+    /// Returns all that can be restored, the oldest first: the backups by their names, and by their ids the
+    /// snapshots that a service has made alone. A project with one service schedules only those.
+    pub fn restorable(&self) -> Vec<(String, ProjectBackup)> {
+        let whole =
+            self.backups().into_iter().filter(|it| it.consistency != Consistency::Incomplete);
+        let mut all: Vec<_> = whole.map(|it| (it.name.clone(), it)).collect();
+
+        for (key, snapshots) in &self.0 {
+            for snapshot in snapshots.iter().filter(|it| it.moment.is_empty()) {
+                let consistency = match self.0.len() {
+                    _ if snapshot.before_restore => Consistency::BeforeRestore,
+                    1 => Consistency::OneMoment,
+                    _ => Consistency::Unrelated,
+                };
+                let backup = ProjectBackup {
+                    name: ProjectPart::name_at(snapshot.time),
+                    consistency,
+                    parts: vec![BackupPart { key: key.clone(), snapshot: snapshot.clone() }],
+                    missing: Vec::new(),
+                    gone: Vec::new(),
+                };
+                all.push((snapshot.id.clone(), backup));
+            }
+        }
+        all.sort_by(|one, other| one.1.name.cmp(&other.1.name));
+        all
+    }
+
     /// Returns the backups of the project, the oldest first.
     pub fn backups(&self) -> Vec<ProjectBackup> {
         let names: BTreeSet<&str> =
@@ -198,6 +287,18 @@ mod tests {
             });
         }
         ProjectListing(all)
+    }
+
+    #[test]
+    fn a_snapshot_of_one_service_can_be_restored_but_no_incomplete_backup() {
+        let (whole, partial) = ("20270101T000000Z", "20270102T000000Z");
+        let snapshots =
+            [("db", "", "a"), ("app", whole, "a"), ("db", whole, "a"), ("db", partial, "a")];
+        let with = ProjectPart::list(&["app", "db"].map(|name| ReplicaKey::new("shop", name, 1)));
+
+        let found = listing(&with, &snapshots).restorable();
+        let found: Vec<_> = found.iter().map(|(id, it)| (id.as_str(), it.parts.len())).collect();
+        assert_eq!(found, [("1", 1), (whole, 2)]);
     }
 
     fn ids(backup: &ProjectBackup) -> String {

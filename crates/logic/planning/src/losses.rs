@@ -72,7 +72,7 @@ impl Planner<'_> {
                 && projects.by_group.contains_key(&result.key.group)
             {
                 let new = wanted.as_ref().unwrap_or(old);
-                services.push(self.changed_service(old, new, &result.changes));
+                services.push(self.changed_service(old, new, &result.changes, false));
             }
         }
 
@@ -179,6 +179,19 @@ impl Planner<'_> {
 
 /// The user who changed each part of a service.
 type Edits = BTreeMap<(ChangeSubject, String), String>;
+
+/// Returns what objects lose if each first definition is replaced by the second.
+pub(crate) fn losses_by_replacing(pairs: &[(&Definition, &Definition)]) -> Vec<Loss> {
+    let new: Vec<&Definition> = pairs.iter().map(|(_, new)| *new).collect();
+    let entrances = Entrances::new(&new);
+
+    let mut losses = Vec::new();
+    for (old, new) in pairs {
+        let lost = fields::lost(old, new, &entrances).into_iter();
+        losses.extend(lost.map(|lost| loss(&old.key(), lost, None)));
+    }
+    losses
+}
 
 fn whole_service(key: &ObjectKey, op: ChangeOp) -> ChangedService {
     let changes = vec![ServiceChange { subject: ChangeSubject::Service, name: String::new(), op }];

@@ -96,6 +96,8 @@ pub struct RollbackPlan {
     pub releases: Vec<AppliedRelease>,
     /// What changes in the services of those projects.
     pub services: Vec<ChangedService>,
+    /// What the objects lose.
+    pub losses: Vec<smr_wire::Loss>,
     /// What stays as it is.
     pub warnings: Vec<Warning>,
 }
@@ -111,7 +113,14 @@ impl Planner<'_> {
                 let target = Target::new(key, self.generations(key)?, generation, false)?;
                 (Selection::from(target).unchanged_since(Some(revision))?, RollbackCause::Request)
             }
-            RollbackScope::Undo { key, to } => (self.select_undo(key, to)?, RollbackCause::Undo),
+            RollbackScope::Undo { key, to } => {
+                // As a change, it would turn the canary into another one that waits for `promote`.
+                let rollout = self.stored_rollout(key).ok().flatten();
+                let ends_canary =
+                    to.is_none() && rollout.is_some_and(|(it, _)| it.state == RolloutState::Canary);
+                let cause = if ends_canary { RollbackCause::Request } else { RollbackCause::Undo };
+                (self.select_undo(key, to)?, cause)
+            }
             RollbackScope::Failed(key) => (self.select_failed(key)?, RollbackCause::Failure),
         };
         Ok(SelectedRollback { selection: self.skip_jobs(selection, cause)?, cause })
@@ -213,9 +222,19 @@ impl Planner<'_> {
             }));
             if release.is_some() {
                 let (old, new) = (&target.current.definition, &object.definition);
-                services.push(self.changed_service(old, new, changes));
+                services.push(self.changed_service(
+                    old,
+                    new,
+                    changes,
+                    cause != RollbackCause::Undo,
+                ));
             }
         }
+
+        let started = targets.iter().zip(&copies).filter(|(target, _)| target.skip.is_none());
+        let replaced: Vec<_> =
+            started.map(|(it, copy)| (&it.current.definition, &copy.object.definition)).collect();
+        let losses = crate::losses::losses_by_replacing(&replaced);
 
         let Some(mut parts) = merge_linked(parts) else {
             let problem = format!("{} objects do not fit in one transaction", results.len());
@@ -226,7 +245,7 @@ impl Planner<'_> {
 
         let notes = notes.into_iter().map(|message| Warning { message });
         let warnings = notes.chain(admission.warnings).collect();
-        Ok(RollbackPlan { parts, results, releases, services, warnings })
+        Ok(RollbackPlan { parts, results, releases, services, losses, warnings })
     }
 
     fn restore_part(

@@ -201,6 +201,9 @@ pub struct RollbackResponse {
     /// What changes in the services of those projects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<crate::ChangedService>,
+    /// What the objects have now, and lack in the generations that they return to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<crate::Loss>,
     /// Notes on what was not rolled back.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,

@@ -1,5 +1,7 @@
 //! Volumes with replica data, and their nodes.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,6 +25,25 @@ pub struct VolumeList {
     /// Ids of the drained nodes whose volumes are still being moved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub emptying: Vec<u64>,
+}
+
+impl VolumeList {
+    /// Returns the volumes of a group that none of these replicas has, as words for a message.
+    pub fn beside(
+        &self,
+        group: &str,
+        replicas: &BTreeSet<smr_model::ReplicaKey>,
+    ) -> BTreeSet<String> {
+        let names: BTreeSet<String> =
+            replicas.iter().map(smr_model::ReplicaKey::generated_name).collect();
+        let volumes = self.items.iter().filter(|it| it.group == group);
+        let (own, others): (Vec<_>, Vec<_>) = volumes.partition(|it| names.contains(&it.replica));
+
+        let beside = others.iter().filter(|it| {
+            !own.iter().any(|own| (own.node_id, &own.source) == (it.node_id, &it.source))
+        });
+        beside.map(|it| format!("`{}` of {}/{}", it.source, it.group, it.replica)).collect()
+    }
 }
 
 /// A copy of the volumes that move together. No replica mounts it.

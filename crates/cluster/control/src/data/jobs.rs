@@ -1,6 +1,6 @@
 //! Reads scheduled jobs, and stores what users ask of them. The leader acts on that.
 
-use smr_keyspace::{JOB_RUNS, OBJECTS, SCHEDULES};
+use smr_keyspace::{JOB_RUNS, OBJECTS, SCHEDULES, STOPS};
 use smr_model::{JobKey, JobRun, JobState, Kind, OWN_JOB, ObjectKey, ReplicaKey, Spec, Task};
 use smr_operations::{job_run_key, job_state_key};
 use smr_planning::Actor;
@@ -80,6 +80,7 @@ impl DataHandle<'_> {
                         return Err(Error::Contended { key: format!("job {key}") });
                     }
                     JobAction::Run => {
+                        self.check_can_run(key)?;
                         numbers.push(state.request_start());
                         "requested"
                     }
@@ -120,6 +121,39 @@ impl DataHandle<'_> {
                 Ok(JobResponse { numbers })
             })
             .await
+    }
+
+    /// A run that no replica can begin would be skipped, or surprise its user when it begins much later.
+    fn check_can_run(self, key: &JobKey) -> Result<(), Error> {
+        let object = ObjectKey::new(Kind::Containers, &key.group, &key.name);
+        let stored = self.control.stored_object(&object)?.map(|it| it.definition.spec);
+        let Some(Spec::Containers(spec, _)) = stored else { return Ok(()) };
+        let service = object.service();
+        let refuse = |why: &str, hint: String| {
+            Err(Error::Refused { message: format!("job `{key}` cannot run: {why}"), hint })
+        };
+        if !spec.is_global() && spec.replica_count() == 0 {
+            let hint = format!("`smrctl scale {service} 1` gives it one");
+            return refuse("its service has no replicas", hint);
+        }
+
+        // Backups need no running container, and just after an apply the replicas have yet to appear.
+        let (_, views) =
+            self.control.replicas().replica_views(Some(&key.group), Some(&key.name))?;
+        if views.is_empty() || JobRun::default().decode_task(&key.job) != Task::Command {
+            return Ok(());
+        }
+        let stops = self.control.row(&STOPS.key((&key.group, &key.name)))?.unwrap_or_default();
+        let started: Vec<_> =
+            views.iter().filter(|it| !stops.contains(it.status.key.index)).collect();
+        if started.is_empty() {
+            return refuse("its service is stopped", format!("`smrctl start {service}` starts it"));
+        }
+        if started.iter().all(|it| it.status.node_down) {
+            let hint = format!("`smrctl status {service}` shows what to do");
+            return refuse("its node is down", hint);
+        }
+        Ok(())
     }
 
     /// Returns a job's state. Just after an apply, the leader has not stored one yet.

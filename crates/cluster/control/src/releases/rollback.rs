@@ -106,7 +106,7 @@ impl ReleasesHandle<'_> {
                     self.control.objects().propose(request, Default::default(), actor).await?;
                 }
 
-                let RollbackPlan { parts, results, releases, services, mut warnings } =
+                let RollbackPlan { parts, results, releases, services, losses, mut warnings } =
                     self.control.planner().plan_rollback(rollback, actor)?;
                 warnings.extend(self.control.projects().variables_after(&results));
                 crate::events::audit::note_parts(&parts);
@@ -116,6 +116,7 @@ impl ReleasesHandle<'_> {
                     results,
                     releases,
                     services,
+                    losses,
                     warnings,
                 })
             })

@@ -295,17 +295,9 @@ pub(super) async fn note_other_image(
     name: &str,
     snapshot: &Snapshot,
 ) {
-    let Snapshot { id, image: then, mode, .. } = snapshot;
-    if then.is_empty() || *mode == BackupMode::Dump {
-        return;
-    }
-
     let all = replicas(client, name).await.unwrap_or_default();
-    if let Some(now) = all.iter().map(|it| &it.image).find(|now| !now.is_empty() && *now != then) {
-        settings.printer.note(format_args!(
-            "warning: snapshot {id} has the files of `{then}`, but {name} runs `{now}`; if that cannot open \
-             them, deploy `{then}` first"
-        ));
+    if let Some(warning) = smr_backups::other_image_warning(name, snapshot, &all) {
+        settings.printer.note(format_args!("warning: {warning}"));
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::{join_all, try_join_all};
 use jiff::Timestamp;
-use smr_backups::{BackupPart, Consistency, ProjectBackup, ProjectListing};
+use smr_backups::{BackupPart, ProjectBackup, ProjectListing};
 use smr_cli_runtime::{
     args::{Output, VolumeRestoreArgs, VolumeSnapshotsArgs},
     error::Error,
@@ -18,7 +18,7 @@ use smr_wire::{
     ProjectRestoreParts, ReplicaQuery,
 };
 
-use super::backups::{confirm, note_other_image, request, snapshots, wait_until_ready};
+use super::backups::{confirm, request, snapshots, wait_until_ready};
 use crate::{DONE, Outcome, features::require_feature, job::refusal, operation};
 
 /// A project, and its replicas.
@@ -123,26 +123,12 @@ impl<'a> Project<'a> {
         last.map_or(Ok(()), Err)
     }
 
-    /// Returns the project's volumes that none of these replicas has, as words for a message.
-    async fn data_beside(&self, parts: &BTreeSet<ReplicaKey>) -> Result<BTreeSet<String>, Error> {
-        let names: BTreeSet<String> = parts.iter().map(ReplicaKey::generated_name).collect();
-        let mut volumes = self.client.volumes().await?.items;
-        volumes.retain(|it| it.group == self.group);
-        let (own, others): (Vec<_>, Vec<_>) =
-            volumes.iter().partition(|it| names.contains(&it.replica));
-
-        let beside = others.iter().filter(|it| {
-            !own.iter().any(|own| (own.node_id, &own.source) == (it.node_id, &it.source))
-        });
-        Ok(beside.map(|it| format!("`{}` of {}/{}", it.source, it.group, it.replica)).collect())
-    }
-
     async fn note_data_beside(
         &self,
         parts: &BTreeSet<ReplicaKey>,
         fate: &str,
     ) -> Result<(), Error> {
-        for volume in self.data_beside(parts).await? {
+        for volume in self.client.volumes().await?.beside(&self.group, parts) {
             self.settings.printer.note(format_args!("warning: {volume} {fate}"));
         }
         Ok(())
@@ -184,12 +170,7 @@ impl<'a> Project<'a> {
 
         let mut listing = ProjectListing::default();
         for (keys, all) in replicas.into_iter().zip(found) {
-            for key in keys {
-                let source = ReplicaKey::new(from.unwrap_or(&key.group), &key.name, key.index);
-                let names = [source.generated_name(), key.generated_name()];
-                let own = all.iter().filter(|it| names.contains(&it.replica)).cloned().collect();
-                listing.0.insert(key, own);
-            }
+            listing.add(keys, &all, from);
         }
         Ok(listing)
     }
@@ -346,27 +327,13 @@ impl<'a> Project<'a> {
         let restored: BTreeSet<ReplicaKey> = planned.iter().map(replica_of).collect();
         for BackupPart { key, snapshot } in &backup.parts {
             let (name, id) = (full_name(key), &snapshot.id);
-            let Some(part) = planned.iter().find(|it| replica_of(it) == *key) else {
-                printer.note(format_args!(
-                    "warning: the data of {name} is in no volume, and stays as it is; once that runs, \
-                     `smrctl volume restore {name} --snapshot {id}` restores it"
-                ));
-                continue;
-            };
+            let Some(part) = planned.iter().find(|it| replica_of(it) == *key) else { continue };
             let ago = age(snapshot.time, Timestamp::now());
             let node = &part.run.progress.node;
             printer.note(format_args!("{name}: snapshot {id} ({ago} ago), on {node}"));
-            note_other_image(self.settings, self.client, &name, snapshot).await;
         }
-        for replica in &backup.gone {
-            printer.note(format_args!(
-                "warning: the backup also has {}, which is not restored, because it is gone or has no `backup`",
-                full_name(replica)
-            ));
-        }
-        if backup.consistency == Consistency::Unrelated {
-            printer
-                .note("warning: these snapshots may be of different moments, and not fit together");
+        for warning in backup.warnings(&restored, &self.replicas) {
+            printer.note(format_args!("warning: {warning}"));
         }
         self.note_data_beside(&restored, "is not in the backup, and stays as it is").await?;
 
