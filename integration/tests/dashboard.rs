@@ -6,7 +6,7 @@ use smr_integration::{
     browser::{self, Browser},
 };
 
-use crate::dashboard_alerts::{count, inject, inspect, open};
+use crate::dashboard_alerts::{count, failure, inject, inspect, open};
 
 /// An XSS payload, placed wherever user text is displayed.
 pub(crate) const HOSTILE: &str =
@@ -248,13 +248,9 @@ fn the_first_page_shows_projects_and_their_urls_below_any_problems() {
     assert_eq!(headings(&browser), json!(["Projects", "Cluster", "Nodes", "Recent events"]));
     inspect(&browser, "first-page");
 
-    // Every service is ready, so only the cluster's list can make this a problem.
-    let reason = format!("the step `{HOSTILE}` has failed");
-    let problem = json!({"object": "release/shop", "state": "failed", "reason": reason});
-    inject(&browser, "problems", "release/shop", &problem);
+    inject(&browser, "problems", "hostile", &failure(&format!("the step `{HOSTILE}` has failed")));
     browser.wait_text(".need p code", HOSTILE).unwrap();
-    browser.wait_text("[aria-label=Projects] .pill.bad", "failed").unwrap();
-    assert_eq!(count(&browser, ".need", "`"), 0);
+    assert_eq!(count(&browser, ".need p", "`"), 0);
     assert_eq!(headings(&browser).as_array().unwrap()[..2], ["Problems", "Projects"]);
     inspect(&browser, "first-page-problem");
 }
@@ -274,13 +270,13 @@ fn a_project_shows_its_releases_and_logs_and_is_rolled_back() {
     browser.wait_text("[aria-label=Releases] .row", "Release 2").unwrap();
     browser.wait_text(".line", "serving two").unwrap();
     browser.wait_text(".line", "waiting for `orders`").unwrap();
-    let order = json!(["Services", "Releases", "Logs", "Usage", "What happened"]);
+    let order = json!(["Services", "Releases", "Logs", "Usage", "What happened", "Variables"]);
     assert_eq!(headings(&browser), order);
     inspect(&browser, "project-page");
 
     // A release that is applied while the dialog is open is not rolled back unseen.
     browser.click(".releases button", "Roll back").unwrap();
-    browser.wait_text("dialog li", "web returns to generation 1").unwrap();
+    browser.wait_text("dialog", "Returns these services to release 1").unwrap();
     assert_eq!(count(&browser, "dialog li", ""), 1, "`order-mailer` has not changed");
     browser.screenshot("project-rollback").unwrap();
     release(&node, "three");
@@ -291,11 +287,11 @@ fn a_project_shows_its_releases_and_logs_and_is_rolled_back() {
     assert!(definition().contains("VERSION=three"), "{}", definition());
 
     browser.click(".releases button", "Roll back").unwrap();
-    browser.wait_text("dialog li", "web returns to generation 2").unwrap();
+    browser.wait_text("dialog", "Returns these services to release 2").unwrap();
     browser.click("dialog button[type=submit]", "Roll back").unwrap();
     browser.wait("no dialog", "document.querySelector('dialog') === null").unwrap();
     assert!(definition().contains("VERSION=two"), "{}", definition());
-    browser.wait_text(".releases .since", "rolled back since release 3: web").unwrap();
+    browser.wait_text(".releases .row", "Release 4").unwrap();
 
     let bundle = node.ok(&["user", "create", "bob", "--role", "viewer"]).unwrap();
     node.ok(&["context", "import", "--name", "bob", bundle.trim()]).unwrap();
@@ -304,5 +300,8 @@ fn a_project_shows_its_releases_and_logs_and_is_rolled_back() {
     browser.wait_text(".user", "bob, viewer").unwrap();
     browser.click("[aria-label=Projects] a.name", "shop").unwrap();
     browser.wait_text("[aria-label=Releases] .row", "Release 3").unwrap();
-    assert_eq!(count(&browser, "main button", "Roll back"), 0);
+    browser.wait_text(".variables", "No stored variables").unwrap();
+    for action in ["Roll back", "Return", "Stop", "Add"] {
+        assert_eq!(count(&browser, "main button", action), 0, "{action}");
+    }
 }

@@ -67,6 +67,15 @@ pub(crate) fn inject(browser: &Browser, list: &str, key: &str, value: &Value) {
     browser.eval(&script).unwrap();
 }
 
+/// Returns a failure that no page can link to, as the relay would send it.
+pub(crate) fn failure(text: &str) -> Value {
+    json!({
+        "object": text, "state": "failed", "reason": text, "help": text, "node": text, "since": "2026-01-01T00:00:00Z",
+        "subject": {"kind": "alerts", "group": "", "name": text, "title": ""},
+        "standing": {"level": "bad", "state": "failed"},
+    })
+}
+
 fn a_certificate_is_renewed(node: &Node<'_>, browser: &Browser) {
     let expiry = || {
         let routes = node.ok(&["get", "routes", "-o", "json"]).unwrap();
@@ -202,8 +211,7 @@ fn docker_containers_have_their_names_and_unknown_alerts_are_not_health() {
     // No status explains this alert, and all of its text is hostile.
     browser.open_page("Overview").unwrap();
     browser.wait_text(".calm", "healthy").unwrap();
-    let since = "2026-01-01T00:00:00Z";
-    let alert = json!({"object": HOSTILE, "state": "failed", "reason": HOSTILE, "help": HOSTILE, "node": HOSTILE, "since": since});
+    let alert = failure(HOSTILE);
     inject(&browser, "problems", "hostile", &alert);
     inject(&browser, "alerts", "hostile", &alert);
     browser.wait_text(".need", HOSTILE).unwrap();

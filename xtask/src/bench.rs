@@ -3,6 +3,7 @@
 
 mod all;
 mod apply;
+mod dashboard;
 mod distance;
 mod failover;
 mod headlines;
@@ -46,6 +47,7 @@ const NAMES: &[&str] = &[
     "workers",
     "idle-cluster",
     "apply",
+    "dashboard",
     "raft",
 ];
 
@@ -72,6 +74,10 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
         }
         "idle-cluster" => idle_cluster::idle_cluster(&rig()?),
         "apply" => apply::apply(&rig()?),
+        "dashboard" => {
+            prepare()?;
+            dashboard::dashboard()
+        }
         "raft" => run(program("bench-raft").args(rest)),
         other => bail!("no bench `{other}`; there are `all`, {}", NAMES.join(", ")),
     }

@@ -2,18 +2,15 @@
 
 import { question, now } from "./dialog.js";
 import { h } from "./dom.js";
-import { button, field, go, isSingle, link, nameOf, pill, to } from "./parts.js";
+import { button, field, go, isSingle, link, losses, nameOf, pill, to } from "./parts.js";
 import { prose } from "./prose.js";
 import { api, exec, may } from "./session.js";
-import { brief, canScale } from "./model.js";
-import { lists } from "./store.js";
+import { brief, canScale, several } from "./model.js";
+import { changed, lists } from "./store.js";
 
 /** @typedef {import("./model.js").Workload} Workload */
 
 const part = encodeURIComponent;
-
-/** @param {number} count @param {string} what */
-const several = (count, what) => `${count} ${what}${count === 1 ? "" : "s"}`;
 
 /** Describes how a rollout proceeds. @param {Workload} work */
 const rolling = (work) => `${several(work.replicas.length, "replica")}, ${work.object?.definition.spec.update?.parallelism ?? 1} at a time`;
@@ -44,47 +41,59 @@ export const restartReplica = (group, replica) => question({
 
 /** @param {Workload} work */
 export function scale(work) {
-  let wanted = work.wanted;
-  const patch = () => JSON.stringify({ spec: { replicas: wanted } });
+  const { replicas: current = 1, schedule } = work.object?.definition.spec ?? {};
+  let typed = String(current);
+  const oninput = (/** @type {any} */ event) => {
+    typed = event.target.value;
+    changed();
+  };
   question({
     title: `Scale ${work.title}`,
     effect: () => [
-      h("label", { class: "typed" }, "Replicas",
-        h("input", { type: "number", min: "0", max: "1000", required: true, value: String(wanted), "data-first": true, oninput: (/** @type {any} */ event) => { wanted = event.target.valueAsNumber || 0; } })),
-      h("p", null, `Current replicas: ${work.wanted}. Scaling does not restart existing replicas.`),
+      h("label", { class: "typed" }, "Replicas", h("input", { type: "number", min: "0", max: "1000", required: true, value: typed, "data-first": true, oninput })),
+      h("p", null, `Current replicas: ${current}. Scaling does not restart existing replicas.`),
+      schedule && typed === "0" && h("p", { class: "notice" }, "Without a replica, its schedule starts no runs."),
     ],
     action: "Scale",
-    command: () => `smrctl edit containers/${work.key}`,
-    run: () => api(`objects/containers/${part(work.group)}/${part(work.name)}`, { method: "PATCH", type: "application/merge-patch+json", body: patch() }),
+    command: () => `smrctl scale ${work.key} ${typed}`,
+    run: async () => {
+      if (Number(typed) === current) return;
+      const body = JSON.stringify({ spec: { replicas: Number(typed) } });
+      await api(`objects/containers/${part(work.group)}/${part(work.name)}`, { method: "PATCH", type: "application/merge-patch+json", body });
+    },
   });
 }
 
-/** @param {Workload} work @param {{to?: number, dryRun?: boolean}} options @returns {Promise<any>} */
+/** @param {Workload} work @param {Api.RollbackRequest} options @returns {Promise<any>} */
 function requestRollback(work, options) {
   const key = { prefix: "simplecontainer.io/v1", kind: "containers", group: work.group, name: work.name };
   return api("rollback", { method: "POST", type: "application/json", body: JSON.stringify({ objects: [key], ...options }) });
 }
 
 /** Offers a rollback to the last good release, which only the cluster knows. @param {Workload} work */
-export const goToLastGood = (work) => now(async () => {
-  const { results: [plan], warnings } = await requestRollback(work, { dryRun: true });
-  if (!plan) throw new Error(warnings[0].message);
-  goBack(work, plan.restores, plan.changes.map((/** @type {Api.FieldChange} */ it) => it.path).join(", "));
-});
+export const goToLastGood = (work) => goBack(work);
 
-/** Rolls back to a previous definition. @param {Workload} work @param {number} generation @param {string} [message] */
-export function goBack(work, generation, message) {
+/** Shows the fields that a rollback would change, and asks for confirmation. @param {Workload} work @param {number} [generation] */
+export const goBack = (work, generation) => now(async () => {
+  /** @type {Api.RollbackResponse} */
+  const { results: [plan] = [], warnings = [], losses: lost, revision } = await requestRollback(work, { to: generation, dryRun: true });
+  const notes = warnings.map((it) => h("p", { class: "notice" }, prose(it.message)));
+  if (!plan) return question({ title: `Nothing to roll back in ${work.title}`, effect: () => notes });
   question({
-    title: `Roll back ${work.title} to generation ${generation}?`,
+    title: `Roll back ${work.title} to generation ${plan.restores}?`,
+    wide: true,
     effect: () => [
-      message && h("p", null, "Changes: ", h("code", null, message)),
-      h("p", null, `Restores the definition, images and secrets of generation ${generation} and updates ${rolling(work)}.`),
+      h("p", null, `Restores the definition, images and secrets of generation ${plan.restores} and updates ${rolling(work)}.`),
+      plan.changes.map((change) => field(change, brief)),
+      losses(lost),
+      notes,
     ],
     action: "Roll back",
-    command: () => `smrctl rollback containers/${work.key} --to ${generation}`,
-    run: () => requestRollback(work, { to: generation }),
+    command: () => `smrctl rollback containers/${work.key} --to ${plan.restores}`,
+    // With the plan's revision, the cluster refuses to roll back changes that the user has not seen.
+    run: () => requestRollback(work, { to: plan.restores, revision }),
   });
-}
+});
 
 /** Runs `pause`, `resume` or `promote` without confirmation, since each is reversible. @param {Workload} work @param {string} action */
 export const rollout = (work, action) => now(() => api(`rollouts/${part(work.group)}/${part(work.name)}/${action}`, { method: "POST" }));

@@ -26,6 +26,7 @@ import { ago, command, go, problem, to } from "./parts.js";
 import { prose } from "./prose.js";
 import { atNode, isTransient, linkCommand, openSession, session, signIn, token, userWith } from "./session.js";
 import { changed, connect, derived, link, lists, onChange, polled, prepare, stream } from "./store.js";
+import { allServices } from "./summary.js";
 
 /** @type {Record<string, (address: import("./address.js").Address, known: Known) => import("./dom.js").Child>} */
 const PAGES = { overview, projects, volumes, workloads: workloadPage, workload, objects, object, gitops, nodes, network, routes, alerts, events, settings };
@@ -46,9 +47,9 @@ let said = 0;
 /** @type {import("./model.js").Workload[]} */
 let before = [];
 
-const known = derived(["objects", "replicas", "rollouts", "problems"], () => {
+const known = derived(["objects", "replicas", "rollouts", "problems", "summary"], () => {
   const found = needs(lists.problems.values());
-  before = reuse(before, workloads(lists.objects, lists.replicas, lists.rollouts, found));
+  before = reuse(before, workloads(allServices(), lists.objects, lists.replicas, lists.rollouts));
   return { workloads: before, needs: found };
 });
 

@@ -18,7 +18,11 @@ let open = null;
 export function question(question) {
   open = { ...question };
   changed();
+  return open;
 }
+
+/** Returns whether a dialog is still open. @param {Question} asked the result of `question` */
+export const isShown = (asked) => open === asked;
 
 export function close() {
   open = null;
@@ -53,6 +57,13 @@ async function act() {
   changed();
 }
 
+/** Selects the field's text too, so that typing replaces it. @param {any} place */
+function focusFirst(place) {
+  const first = place.querySelector("[data-first]");
+  first?.focus();
+  first?.select?.();
+}
+
 /** Renders the open dialog, if any. */
 export function dialog() {
   const asked = open;
@@ -61,11 +72,10 @@ export function dialog() {
   const show = (/** @type {any} */ place) => {
     const before = /** @type {HTMLElement | null} */ (document.activeElement);
     place.showModal();
-    place.querySelector("[data-first]")?.focus();
     return () => before?.isConnected && before.focus();
   };
   return h("dialog", { key: "dialog", class: asked.wide ? "wide" : undefined, "aria-labelledby": "question", onclose: close },
-    h("form", { method: "dialog", onsubmit: (/** @type {Event} */ event) => { event.preventDefault(); act(); } },
+    h("form", { key: asked.title, method: "dialog", onsubmit: (/** @type {Event} */ event) => { event.preventDefault(); act(); } },
       h("h2", { id: "question" }, asked.title),
       asked.effect?.(),
       asked.error && problem(asked.error),
@@ -75,5 +85,7 @@ export function dialog() {
       h("div", { class: "buttons" },
         h("button", { type: "button", onclick: close, "data-first": asked.danger }, asked.action ? "Cancel" : "Close"),
         asked.action && h("button", { type: "submit", class: asked.danger ? "danger" : "main", disabled: unsure || asked.busy }, asked.busy ? "Working..." : asked.action))),
-    h("span", { class: "unseen", mount: (/** @type {any} */ place) => show(place.closest("dialog")) }));
+    h("span", { key: "show", class: "unseen", mount: (/** @type {any} */ place) => show(place.closest("dialog")) }),
+    // One question may lead to another in the same dialog.
+    h("span", { key: `focus ${asked.title}`, class: "unseen", mount: (/** @type {any} */ place) => focusFirst(place.closest("dialog")) }));
 }

@@ -6,10 +6,11 @@ import { ranges, worstFirst } from "./model.js";
 
 /**
  * @typedef {import("./model.js").Need} Need @typedef {import("./model.js").Level} Level
- * @typedef {{problem?: {message: string} | null, receivers?: Api.AlertReceiver[] | null, notes?: string[] | null, unnotified?: string | null}} Polled
- * @typedef {{kind: string, group: string, name: string, title: string, replica?: string, part?: string}} Subject
+ * @typedef {{problem?: {message: string} | null, receivers?: Api.AlertReceiver[] | null, notes?: string[] | null, unnotified?: string | null,
+ *   unreleasedVariables?: string[] | null}} Polled
+ * @typedef {{kind: string, group: string, name: string, title: string, replica?: string, job?: string}} Subject
  *   What a problem is about, from `subject.rs`. The kind is "alerts" if that has no page.
- * @typedef {Api.Alert & {subject: Subject}} Alert
+ * @typedef {Api.Alert & {subject: Subject, standing: import("./model.js").Standing}} Alert
  */
 
 /** Returns why an empty list of problems would not prove health, or "". @param {boolean} isLive @param {Polled | undefined} problems */
@@ -17,13 +18,6 @@ export function uncertainty(isLive, problems) {
   if (!isLive) return "The data on this page may be out of date.";
   if (!problems) return "Loading problems...";
   return problems.problem ? `Problems cannot be loaded: ${problems.problem.message}` : "";
-}
-
-/** @param {Alert} alert @returns {{level: Level, state: string}} */
-export function alertState({ subject, state, warning, recovering }) {
-  if (recovering) return { level: "busy", state: "recovering" };
-  const part = subject.part ? `${subject.part} ` : "";
-  return { level: warning ? "warn" : "bad", state: state === "ends" ? "expiring" : part + state };
 }
 
 /**
@@ -44,16 +38,15 @@ export function certificateState({ source, notAfter, problem }, alert, now) {
 /** Returns the problems as the pages show them, worst first. @param {Iterable<Alert>} problems @returns {Need[]} */
 export function needs(problems) {
   return [...problems].map((problem) => {
-    const { subject } = problem;
+    const { subject, standing: { level, state } } = problem;
     const { kind, group, name } = subject;
     const keys = problem.replicas ?? [];
     const own = keys.filter((key) => key.group === group && key.name === name).map((key) => key.index);
     const replica = subject.replica ?? (kind === "containers" && own.length > 0 ? `${group}-${name}-${own[0]}` : undefined);
     return {
-      ...subject, ...alertState(problem), replica, key: problem.object, text: problem.reason ?? "", help: problem.help, since: problem.since,
+      ...subject, level, state, replica, key: problem.object, text: problem.reason ?? "", help: problem.help, since: problem.since,
       title: subject.replica && own.length > 1 ? `replicas ${ranges(own)}` : subject.title,
       // An alert that has yet to resolve names only the subject.
-      replicas: problem.replicas?.map((key) => `${key.group}/${key.group}-${key.name}-${key.index}`) ?? (replica ? [`${group}/${replica}`] : []),
       workloads: problem.services ?? (kind === "containers" ? [`${group}/${name}`] : []),
     };
   }).sort(worstFirst);

@@ -1,38 +1,31 @@
 // Joins objects and statuses into what the pages show. Pure functions.
 //
-// Only the cluster decides what is wrong: nothing here is "bad" unless one of its problems says so.
+// Counts, states and times come from the server; see `summary.js`.
 
 /**
  * @typedef {"bad" | "warn" | "busy" | "good"} Level
- * @typedef {{key: string, group: string, name: string, object: Api.Object | undefined, replicas: Api.ReplicaStatus[], wanted: number,
- *   ready: number, level: Level, image: string, generation: number, changed: number, rollout: Api.Rollout | null | undefined, nodes: string[],
- *   shown: Name, title: string, need?: Need, levels: Level[]}} Workload
+ * @typedef {{level: Level, state: string, text: string, since: string | null}} Standing
+ * @typedef {{ready: number, wanted: number, stopped: number, idle?: string}} Count
+ * @typedef {{key: string, project: string, standing: Standing, count: Count, updated: number, nodes: string[], replicas: Record<number, Standing>}} Service
+ * @typedef {{key: string, group: string, name: string, object: Api.Object | undefined, replicas: Api.ReplicaStatus[], summary: Service, wanted: number,
+ *   ready: number, level: Level, image: string, generation: number, rollout: Api.Rollout | null | undefined, nodes: string[], shown: Name, title: string}} Workload
  * @typedef {{group: string, name: string}} Name
  * @typedef {{key: string, level: Level, state: string, kind: string, group: string, name: string, title: string,
- *   text: string, help: string, since: string, replica?: string, replicas: string[], workloads: string[]}} Need
+ *   text: string, help: string, since: string, replica?: string, job?: string, workloads: string[]}} Need
  * @typedef {{key: string, kind: string, name: string, depth: number, above: string[], view?: Api.GitopsView, object?: Api.GitopsObject}} Branch
  * @typedef {{generation: number, rollout?: Api.Rollout | null}} Change
  */
 
 const ORDER = { bad: 0, warn: 1, busy: 2, good: 3 };
 
-/** @param {Level[]} levels @returns {Level} */
-export const worst = (levels) => levels.reduce((one, other) => (ORDER[other] < ORDER[one] ? other : one), "good");
+/** Formats a number with its noun. @param {number} count @param {string} what */
+export const several = (count, what) => `${count} ${what}${count === 1 ? "" : "s"}`;
 
-/** Returns the worst problem of each replica or workload. @param {Need[]} needs worst first @param {"replicas" | "workloads"} of */
-export const needsBy = (needs, of) => new Map([...needs].reverse().flatMap((need) => need[of].map((key) => /** @type {[string, Need]} */ ([key, need]))));
+/** Formats a count of replicas. @param {Count} count */
+export const readyText = ({ ready, wanted }) => `${ready} of ${wanted}`;
 
-/** The level of a replica that no problem names. @type {Record<Api.Serving["state"], Level>} */
-const SERVING_LEVELS = { yes: "good", finished: "good", stopped: "good", starting: "busy", retrying: "busy", impaired: "busy", failed: "busy", unknown: "busy" };
-
-/** Returns the cluster's answer to whether a replica works now. @param {Api.ReplicaStatus} status */
-const servingOf = (status) => status.servingState?.state ?? "unknown";
-
-/** Returns the level of a replica's problem; without one, whether it works. @param {Api.ReplicaStatus} status @param {Map<string, Need>} byReplica @returns {Level} */
-export const levelOf = (status, byReplica) => byReplica.get(`${status.key.group}/${fullName(status)}`)?.level ?? SERVING_LEVELS[servingOf(status)];
-
-/** Returns the state to show. The state from a down node may be stale. @param {Api.ReplicaStatus} status */
-export const stateOf = (status) => (status.nodeDown ? "node_down" : status.state);
+/** Returns a rollout unless it has ended. @param {Api.Rollout | null | undefined} rollout */
+export const inProgress = (rollout) => (rollout && ["updating", "canary", "paused", "rolling_back"].includes(rollout.state) ? rollout : undefined);
 
 /** Formats a state for display, with spaces. @param {string} state */
 export const word = (state) => (state === "insync" ? "in sync" : String(state).replaceAll("_", " "));
@@ -74,12 +67,6 @@ export function canScale({ object }) {
   return Boolean(spec) && !isDockerContainer(object) && !spec.engineName && !spec.spread && spec.placement?.strategy !== "global";
 }
 
-/** Returns the reason for a replica's state. @param {Api.ReplicaStatus} status */
-export function reasonOf(status) {
-  const exit = status.exitCode !== undefined && status.state !== "running" ? `exited with code ${status.exitCode}` : "";
-  return status.reason?.message || exit || (status.warnings ?? [])[0] || "";
-}
-
 /** @param {any} definition */
 export function imageOf(definition) {
   const { image = "", tag = "" } = definition?.spec ?? {};
@@ -101,43 +88,27 @@ export function natural(one, other) {
 }
 
 /**
- * Joins objects with their replicas, sorted by group and name.
- * @param {Map<string, Api.Object>} objects @param {Map<string, Api.ReplicaStatus>} replicas @param {Map<string, Change>} rollouts
- * @param {Need[]} needs the cluster's problems, worst first
+ * Joins the summaries of services with their objects and replicas, sorted by group and name.
+ * @param {Service[]} services @param {Map<string, Api.Object>} objects @param {Map<string, Api.ReplicaStatus>} replicas @param {Map<string, Change>} rollouts
  * @returns {Workload[]}
  */
-export function workloads(objects, replicas, rollouts, needs) {
-  const [byReplica, byWorkload] = [needsBy(needs, "replicas"), needsBy(needs, "workloads")];
+export function workloads(services, objects, replicas, rollouts) {
   /** @type {Map<string, Api.ReplicaStatus[]>} */
-  const found = new Map([...objects.keys()].map((key) => [key, []]));
-  for (const status of replicas.values()) {
-    const key = `${status.key.group}/${status.key.name}`;
-    if (!found.has(key)) found.set(key, []);
-    found.get(key)?.push(status);
-  }
-  const all = [...found].map(([key, list]) => {
+  const found = new Map(services.map(({ key }) => [key, []]));
+  for (const status of replicas.values()) found.get(`${status.key.group}/${status.key.name}`)?.push(status);
+  const all = services.map((summary) => {
+    const { key, count, standing } = summary;
     const object = objects.get(key);
-    const spec = object?.definition?.spec ?? {};
-    const [group, name] = object ? [object.key.group, object.key.name] : [list[0].key.group, list[0].key.name];
-    list.sort((one, other) => one.key.index - other.key.index);
-    const each = spec.spread || spec.placement?.strategy === "global";
-    const idle = list.filter((status) => servingOf(status) === "stopped").length;
-    const wanted = !object ? 0 : Math.max(0, (each ? list.length : (spec.replicas ?? 1)) - idle);
-    const levels = list.map((status) => levelOf(status, byReplica));
-    const ready = list.filter((status) => ["yes", "finished"].includes(servingOf(status))).length;
-    const rollout = rollouts.get(key)?.rollout;
-    const need = byWorkload.get(key);
-    const isChanging = ready < wanted || rollout?.state === "paused";
+    const [group, name] = key.split("/");
+    const list = (found.get(key) ?? []).sort((one, other) => one.key.index - other.key.index);
     const shown = shownName({ group, name }, object);
     return {
-      key, group, name, object, replicas: list, wanted, ready, rollout, need, levels, shown,
+      key, group, name, object, summary, shown, replicas: list, ready: count.ready, wanted: count.wanted, level: standing.level,
+      rollout: rollouts.get(key)?.rollout,
       title: `${shown.group}/${shown.name}`,
-      level: worst([...levels, need?.level ?? "good", isChanging ? "busy" : "good"]),
       image: object ? imageOf(object.definition) : (list[0]?.image ?? ""),
       generation: object?.generation ?? 0,
-      // A replica without a generation has not started yet and will get the newest.
-      changed: list.filter((status) => !status.generation || status.generation >= (object?.generation ?? 0)).length,
-      nodes: [...new Set(list.map((status) => status.node).filter(Boolean))].sort(natural),
+      nodes: [...summary.nodes].sort(natural),
     };
   });
   return all.sort((one, other) => natural(one.shown.group, other.shown.group) || natural(one.shown.name, other.shown.name));
@@ -151,8 +122,7 @@ export function reuse(before, all) {
   const old = new Map(before.map((work) => [work.key, work]));
   return all.map((work) => {
     const was = old.get(work.key);
-    const same = was && was.object === work.object && was.rollout === work.rollout && was.level === work.level && String(was.levels) === String(work.levels) &&
-      was.need?.state === work.need?.state && was.need?.text === work.need?.text &&
+    const same = was && was.object === work.object && was.rollout === work.rollout && was.summary === work.summary &&
       was.replicas.length === work.replicas.length && was.replicas.every((status, at) => status === work.replicas[at]);
     return same ? was : work;
   });
@@ -172,20 +142,8 @@ export function ranges(numbers) {
 /** @param {Need} one @param {Need} other */
 export const worstFirst = (one, other) => ORDER[one.level] - ORDER[other.level] || natural(one.key, other.key);
 
-/**
- * Returns the state of a workload in one word, and its reason.
- * @param {Workload} work @param {boolean} isCertain whether all problems are known
- */
-export function workloadState({ need, level, levels, replicas, rollout, object }, isCertain) {
-  if (need) return { state: need.state, text: need.kind === "containers" ? need.text : `${need.name}: ${need.text}` };
-  if (level === "good") {
-    const ended = ["stopped", "completed", "scheduled"].find((state) => replicas.every((status) => status.state === state));
-    return { state: ended ?? (isCertain ? "healthy" : "ready"), text: "" };
-  }
-  const status = replicas.find((_, at) => levels[at] !== "good");
-  if (status) return { state: stateOf(status), text: reasonOf(status) };
-  return { state: rollout?.state === "paused" ? "paused" : object ? "updating" : "removing", text: "" };
-}
+/** Returns the state to show. Nothing is called healthy while the page may lack a problem. @param {Standing} standing @param {string} uncertainty */
+export const shownState = ({ state }, uncertainty) => (uncertainty && state === "healthy" ? "ready" : state);
 
 /** Returns the colour of the state of a repository. @param {Api.GitopsState | undefined} state @returns {Level} */
 export function gitopsLevel(state) {
@@ -234,18 +192,6 @@ export function withAbove(all, wanted) {
   const found = [];
   for (const branch of [...all].reverse()) if (wanted(branch) || (found.at(-1)?.depth ?? 0) > branch.depth) found.push(branch);
   return found.reverse();
-}
-
-/** Returns a node's worst problem, or else its state. @param {Api.NodeView} node @param {Need[]} needs worst first @returns {{level: Level, state: string, text: string, since: string}} */
-export function nodeState(node, needs) {
-  const need = needs.find(({ kind, name }) => kind === "nodes" && name === node.name);
-  if (need) return need;
-  const since = node.health?.since ?? node.startedAt;
-  if (!node.version) return { level: "busy", state: "joining", text: "not started yet", since };
-  if (node.health?.state === "down") return { level: "warn", state: "down", text: node.health.message || "not responding", since };
-  if (node.availability === "drain") return { level: "warn", state: "drained", text: `replicas remaining: ${node.replicas}`, since };
-  if (node.availability === "pause") return { level: "warn", state: "cordoned", text: "no new replicas are scheduled", since };
-  return { level: "good", state: "ready", text: "", since };
 }
 
 /** Describes the space on the engine's disk. @param {Api.NodeView} node */

@@ -13,7 +13,7 @@ const SIGNS = { bad: "\u00d7", warn: "!", busy: "~", good: "\u2713" };
 
 /** Renders a state with a symbol and a word, never by colour alone. @param {Level} level @param {string} state */
 export const pill = (level, state) =>
-  h("span", { class: `pill ${level}${state === "stopped" ? " stopped" : ""}` }, h("span", { class: "sign", "aria-hidden": "true" }, state === "stopped" ? "■" : SIGNS[level]), stateWords(state));
+  h("span", { class: `pill ${level}${state === "stopped" ? " stopped" : ""}`, "data-state": state }, h("span", { class: "sign", "aria-hidden": "true" }, state === "stopped" ? "■" : SIGNS[level]), stateWords(state));
 
 /** Returns the cluster's words for a state: `crashing` for `backoff`. @param {string} state */
 const stateWords = (state) => session.states.find(([stored]) => stored === state)?.[1] ?? word(state);
@@ -72,7 +72,8 @@ export function command(text) {
 /** Renders an error with its hint and details. @param {any} failure */
 export const problem = (failure) =>
   h("div", { class: "problem", role: "alert" },
-    h("strong", null, prose(failure.message)),
+    // With details, the message repeats the first of them.
+    h("strong", null, failure.details?.length > 0 ? "Invalid input" : prose(failure.message)),
     failure.hint && h("p", null, prose(failure.hint)),
     failure.details?.length > 0 && h("ul", null, failure.details.map((/** @type {any} */ it) =>
       h("li", null, [it.line > 0 && `line ${it.line}: `, it.path && h("code", null, it.path), it.path && ": ", prose(it.message), it.hint && ["; ", prose(it.hint)]]))));

@@ -2,10 +2,12 @@
 
 import { goToLastGood, renewButton, rollout } from "./actions.js";
 import { h } from "./dom.js";
+import { plain } from "./log.js";
+import { allJobs, runLogs } from "./pages/jobs.js";
 import { ago, button, choose, command, link, pill, subjectLink, to } from "./parts.js";
 import { prose } from "./prose.js";
-import { may } from "./session.js";
-import { lists } from "./store.js";
+import { lastLinesPath, may } from "./session.js";
+import { ask, lists } from "./store.js";
 import { why } from "./why.js";
 
 /**
@@ -22,8 +24,6 @@ export function needRow(need, known, explained) {
   const { kind, group, name, replica } = need;
   const status = lists.replicas.get(`${group}/${replica}`);
   const isExplained = explained === need.key;
-  const retry = status?.retryAt && Date.parse(status.retryAt) > Date.now() &&
-    h("span", { class: "dim" }, "; retrying in ", ago(status.retryAt));
   const duration = need.since && [h("span", { class: "unseen" }, "for "), ago(need.since)];
   return h(
     "article",
@@ -33,7 +33,8 @@ export function needRow(need, known, explained) {
       "div",
       { class: "what" },
       h("div", null, subjectLink(need)),
-      h("p", null, prose(need.text), retry),
+      h("p", null, prose(need.text)),
+      status && lastLines(status),
       !status && need.help && kind !== "routes" && command(need.help),
     ),
     h("div", { class: "when" }, duration),
@@ -44,12 +45,33 @@ export function needRow(need, known, explained) {
 }
 
 /**
+ * Renders the end of a crashed container's log. The problem stands without it, so a failed request
+ * shows nothing.
+ * @param {Api.ReplicaStatus} status
+ */
+function lastLines({ key, restarts, exitCode, nodeDown }) {
+  if (nodeDown || (!restarts && exitCode === undefined)) return null;
+  /** @type {string[]} */
+  const lines = ask(lastLinesPath(key), `${restarts} ${exitCode}`).data ?? [];
+  const attributes = { "class": "output", "tabindex": "0", "aria-label": "Last log lines" };
+  return lines.length > 0 && h("pre", attributes, lines.map(plain).join("\n"));
+}
+
+/** Renders the link to the log of a job's failed run. @param {Need} need */
+function jobLogs({ group, name, job }) {
+  const found = allJobs().find((it) => it.group === group && it.name === name && it.job === job);
+  const run = found?.problem ?? found?.last;
+  return found && run && runLogs(found, run);
+}
+
+/**
  * Renders the links that lead to the cause.
  * @param {Need} need
  * @param {Api.ReplicaStatus | undefined} status
  * @param {boolean} isExplained
  */
-function views({ key, kind, group, name, replica, title }, status, isExplained) {
+function views(need, status, isExplained) {
+  const { key, kind, group, name, replica, title } = need;
   const hasLogs = status &&
     (status.startedAt || (status.restarts ?? 0) > 0 || status.exitCode !== undefined);
   const logs = to("containers", group, name, "logs");
@@ -57,6 +79,7 @@ function views({ key, kind, group, name, replica, title }, status, isExplained) 
   return [
     hasLogs && link(`${logs}?r=${encodeURIComponent(replica ?? "")}`, "Logs"),
     title === "site" && link(logs, "Logs"),
+    need.job && jobLogs(need),
     status && !status.node &&
       h("button", { type: "button", "aria-expanded": String(isExplained), onclick }, "Explain"),
     status?.node && !hasLogs && link(to("containers", group, name), "Open"),

@@ -50,10 +50,10 @@ export async function openSession(context) {
 
 /**
  * Sends a request to the control API.
- * @param {string} path the path after `/api/v1/`
+ * @param {string} path the path after `/api/v1/`, or one of the dashboard's own, which begins with `/`
  * @param {{method?: string, body?: string, type?: string, accept?: string}} [options]
  */
-export const api = (path, options = {}) => send(`/-/api/${encodeURIComponent(session.context)}/${path}`, options);
+export const api = (path, options = {}) => send(path.startsWith("/") ? path : `/-/api/${encodeURIComponent(session.context)}/${path}`, options);
 
 /** Runs a command in a container. @param {string} group @param {string} replica @param {string[]} command */
 export const exec = (group, replica, command) =>
@@ -61,6 +61,9 @@ export const exec = (group, replica, command) =>
     method: "POST",
     body: JSON.stringify({ command }),
   });
+
+/** Returns the path for `api` of the last lines of a replica's container that has exited. @param {Api.ReplicaKey} key */
+export const lastLinesPath = ({ group, name, index }) => `/-/last-lines/${[session.context, group, name, index].map(encodeURIComponent).join("/")}`;
 
 /** Returns whether the user's role allows an action. @param {"change" | "admin"} what */
 export const may = (what) =>

@@ -27,7 +27,6 @@ let answers = new Map();
 
 let listener = () => {};
 let logListener = (/** @type {any} */ _batch) => {};
-let replayListener = () => {};
 /** @type {any} */
 let wantedLogs = null;
 /** @type {WebSocket | null} */
@@ -41,7 +40,7 @@ let drawing = false;
 forget();
 
 function forget() {
-  for (const name of ["link", "objects", "replicas", "nodes", "gitops", "rollouts", "events", "alerts", "routes", "problems"]) {
+  for (const name of ["link", "objects", "replicas", "nodes", "gitops", "rollouts", "events", "alerts", "routes", "problems", "summary"]) {
     lists[name] = new Map();
     versions[name] = (versions[name] ?? 0) + 1;
   }
@@ -101,9 +100,7 @@ function open() {
     stream.hasOpened = true;
     heard();
     own.send(JSON.stringify({ token: token(), context, ...place }));
-    if (!wantedLogs) return;
-    replayListener();
-    own.send(JSON.stringify({ logs: wantedLogs }));
+    if (wantedLogs) own.send(JSON.stringify({ logs: wantedLogs }));
   };
   if (own.readyState === WebSocket.OPEN) greet();
   else own.onopen = greet;
@@ -115,7 +112,12 @@ function open() {
     if (said.refused && isTransient(said.refused)) return own.close();
     stream.retry = 0;
     stream.live = !said.refused;
-    if (said.refused) stream.refused = said.refused;
+    if (said.refused) {
+      stream.refused = said.refused;
+      forget();
+      answers = new Map();
+      changed();
+    }
     if (said.changes) take(said.changes);
     if (said.logs && said.logs.id === wantedLogs?.id) logListener(said.logs);
   };
@@ -148,13 +150,11 @@ function take({ epoch, version, reset, items }) {
 
 /**
  * Subscribes to logs, replacing the previous subscription. `null` unsubscribes.
- * @param {any} wanted @param {(batch: any) => void} [callback]
- * @param {() => void} [onReplay] called after a reconnect, before the log is sent again
+ * @param {any} wanted is sent again after a reconnect, as it is then @param {(batch: any) => void} [callback]
  */
-export function readLogs(wanted, callback = () => {}, onReplay = () => {}) {
+export function readLogs(wanted, callback = () => {}) {
   wantedLogs = wanted;
   logListener = callback;
-  replayListener = onReplay;
   if (socket?.readyState === WebSocket.OPEN) socket.send(JSON.stringify({ logs: wanted }));
 }
 

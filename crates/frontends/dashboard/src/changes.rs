@@ -125,6 +125,7 @@ impl State {
                 node.lag = None;
                 let value = serde_json::to_string(&node).expect("a node always serializes to JSON");
                 self.table.put(List::Nodes, &key, &value);
+                self.summarizer.nodes.insert(node.status.id, *node);
             }
             _ => self.remove(list(what), &key),
         }

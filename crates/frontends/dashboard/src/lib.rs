@@ -21,6 +21,7 @@ mod changes;
 mod cluster;
 mod guard;
 mod idempotency;
+mod last_lines;
 mod listener;
 mod log_feed;
 mod logs;
@@ -31,6 +32,7 @@ mod relay;
 mod server;
 mod socket;
 mod subject;
+mod summary;
 mod table;
 mod upstream;
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use smr_wire::{ApiError, Code};
+use smr_wire::{Alert, ApiError, Code, Standing};
 
 use crate::{
     relay::{Relay, State},
@@ -46,12 +46,17 @@ async fn poll(relay: &Relay, list: List) {
 fn record(state: &mut State, list: List, response: Result<(Value, Option<ApiError>), ApiError>) {
     let status = match response {
         Ok((mut body, problem)) => {
+            let mut decoded = Vec::new();
             let items = body.get_mut("items").and_then(Value::as_array_mut);
             let alerts = items.filter(|_| list != List::Routes).into_iter().flatten();
             for alert in alerts.filter_map(Value::as_object_mut) {
                 let name = alert.get("object").and_then(Value::as_str).unwrap_or_default();
                 let subject = crate::subject::describe(&name.into());
                 alert.insert("subject".to_owned(), subject);
+                if let Ok(own) = serde_json::from_value::<Alert>(alert.clone().into()) {
+                    alert.insert("standing".to_owned(), json!(Standing::of_problem(&own)));
+                    decoded.push(own);
+                }
 
                 // A problem has the time of its request here, and would count as changed by every poll.
                 if list == List::Problems {
@@ -59,6 +64,9 @@ fn record(state: &mut State, list: List, response: Result<(Value, Option<ApiErro
                 }
             }
 
+            if list == List::Problems {
+                state.summarizer.problems = decoded;
+            }
             state.replace(list, &body, |item| {
                 let text = |field: &str| item[field].as_str();
                 match list {
@@ -66,7 +74,8 @@ fn record(state: &mut State, list: List, response: Result<(Value, Option<ApiErro
                     _ => text("object").map(str::to_owned),
                 }
             });
-            json!({"problem": problem, "receivers": body["receivers"], "notes": body["notes"], "unnotified": body["unnotified"]})
+            json!({"problem": problem, "receivers": body["receivers"], "notes": body["notes"], "unnotified": body["unnotified"],
+                "unreleasedVariables": body["unreleasedVariables"]})
         }
         Err(error) => json!({"problem": error}),
     };
@@ -92,7 +101,7 @@ mod tests {
         record(&mut state, List::Alerts, Ok((body(1), None)));
         assert_eq!(
             entries(&state, List::Link),
-            json!({"alerts": {"problem": null, "receivers": [], "notes": null, "unnotified": null}})
+            json!({"alerts": {"problem": null, "receivers": [], "notes": null, "unnotified": null, "unreleasedVariables": null}})
         );
         let version = state.table.version();
         record(&mut state, List::Alerts, Ok((body(2), None)));

@@ -3,7 +3,7 @@
 //! The fields are added here instead of by the node, which may be of an earlier version.
 
 use serde_json::{Value, json};
-use smr_model::{DataJob, ProblemSubject, ServiceKey};
+use smr_model::{DataJob, OWN_JOB, ProblemSubject, ServiceKey};
 
 /// Returns the `Subject` of `health.js`. Its `kind` is the page that shows it.
 pub(crate) fn describe(subject: &ProblemSubject) -> Value {
@@ -21,17 +21,16 @@ pub(crate) fn describe(subject: &ProblemSubject) -> Value {
             let fields = of_service(&key.service(), &format!("replica {}", key.index));
             with(fields, "replica", &key.generated_name())
         }
-        // A plain "failed" would read as if the service were down.
         ProblemSubject::Job(key) => {
-            let operation =
-                DataJob::named(&key.job).and_then(|it| it.name().strip_prefix("volume."));
-            let fields = object("containers", &key.group, &key.name, "job");
-            with(fields, "part", operation.unwrap_or("job"))
+            let is_named = key.job != OWN_JOB && DataJob::named(&key.job).is_none();
+            let title = if is_named { format!("job {}", key.job) } else { "job".to_owned() };
+            with(object("containers", &key.group, &key.name, &title), "job", &key.job)
         }
         ProblemSubject::Data { service, .. } => of_service(service, "data"),
         ProblemSubject::Guard(service) | ProblemSubject::OpenedPorts(service) => {
             of_service(service, "guard")
         }
+        ProblemSubject::Image(service) => of_service(service, "image"),
         ProblemSubject::Rollout(service) => of_service(service, "rollout"),
         ProblemSubject::Site(service) => of_service(service, "site"),
         ProblemSubject::Primary(set) => {
@@ -41,8 +40,7 @@ pub(crate) fn describe(subject: &ProblemSubject) -> Value {
         ProblemSubject::Repository(key) => object("gitops", &key.group, &key.name, ""),
         ProblemSubject::RouteCertificate(host) => named("routes", host, ""),
 
-        ProblemSubject::Node(node) => named("nodes", node, ""),
-        ProblemSubject::Disk(node) => with(named("nodes", node, ""), "part", "disk"),
+        ProblemSubject::Node(node) | ProblemSubject::Disk(node) => named("nodes", node, ""),
         ProblemSubject::ControlPort(node) => named("nodes", node, "control API"),
         ProblemSubject::Certificate(node) => named("nodes", node, "certificate"),
         ProblemSubject::Connection(node) => named("nodes", node, "connection"),
@@ -74,9 +72,9 @@ mod tests {
         for (name, field, expected) in [
             ("containers/my-shop/my-shop-web-2-10", "name", "web-2"),
             ("containers/my-shop/my-shop-web-2-10", "replica", "my-shop-web-2-10"),
-            ("job/shop/db/volume.backup", "part", "backup"),
-            ("job/shop/db", "part", "job"),
-            ("disk/n1", "part", "disk"),
+            ("job/shop/db/volume.backup", "job", "volume.backup"),
+            ("job/shop/db/vacuum", "title", "job vacuum"),
+            ("job/shop/db", "job", "-"),
             ("host/n1", "kind", "nodes"),
             ("release/blog", "kind", "projects"),
             ("route/a.org", "name", "a.org"),

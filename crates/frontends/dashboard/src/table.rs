@@ -26,6 +26,8 @@ pub(crate) enum List {
     Alerts,
     Routes,
     Problems,
+    /// The counts and states that are made of the other lists.
+    Summary,
 }
 
 impl List {
@@ -42,6 +44,7 @@ impl List {
             Self::Alerts => "alerts",
             Self::Routes => "routes",
             Self::Problems => "problems",
+            Self::Summary => "summary",
         }
     }
 }
@@ -82,6 +85,11 @@ impl Table {
         self.version
     }
 
+    /// Returns whether an entry exists.
+    pub(crate) fn contains(&self, list: List, key: &str) -> bool {
+        self.entries.get(&(list, key.into())).is_some_and(|entry| !entry.deleted)
+    }
+
     /// Sets the current value of an entry.
     pub(crate) fn put(&mut self, list: List, key: &str, value: &str) {
         let name = serde_json::Value::from(key);
@@ -90,7 +98,7 @@ impl Table {
 
     /// Deletes an entry, leaving a tombstone.
     pub(crate) fn remove(&mut self, list: List, key: &str) {
-        if self.entries.get(&(list, key.into())).is_none_or(|entry| entry.deleted) {
+        if !self.contains(list, key) {
             return;
         }
         let name = serde_json::Value::from(key);

@@ -5,9 +5,9 @@ import { test } from "node:test";
 
 import { path, read, withQuery } from "../assets/address.js";
 import { points, processors, together } from "../assets/curve.js";
-import { alertState, certificateState, delivery, needs, uncertainty } from "../assets/health.js";
+import { certificateState, delivery, needs, uncertainty } from "../assets/health.js";
 import { pattern, plain } from "../assets/log.js";
-import { canScale, gitopsTree, lineChanges, matches, natural, nodeState, ranges, reuse, size, splitAtCode, streamProblem, withAbove, workloadState, workloads } from "../assets/model.js";
+import { canScale, gitopsTree, lineChanges, matches, natural, ranges, reuse, several, shownState, size, splitAtCode, streamProblem, withAbove, workloads } from "../assets/model.js";
 import { condensed, incidents, lines } from "../assets/past.js";
 import { portText, publishedPorts, routeUrl } from "../assets/published.js";
 
@@ -24,13 +24,8 @@ const object = (more = {}) => ({
 const about = (kind, name, more = {}) => ({ kind, group: "", name, title: "", ...more });
 const ofWeb = (title, more = {}) => about("containers", "web", { group: "shop", title, ...more });
 const SECOND = ofWeb("replica 2", { replica: "shop-web-2" });
-const problem = (subject, state, more = {}) => ({ object: subject.name, subject, state, reason: "why", help: "", since: before(30), ...more });
-const keys = (...indexes) => indexes.map((index) => status(index).key);
-
-/** Returns the only workload of a cluster with these problems. */
-const work = (statuses, ...problems) =>
-  workloads(new Map([["shop/web", object()]]), new Map(statuses.map((it) => [String(it.key.index), it])), new Map(), needs(problems))[0];
-const THREE = [1, 2, 3].map((index) => status(index));
+const problem = (subject, state, more = {}) => ({ object: subject.name, subject, standing: { level: "bad", state }, reason: "why", help: "", since: before(30), ...more });
+const service = (key, more = {}) => ({ key, standing: { level: "good", state: "healthy" }, count: { ready: 2, wanted: 2 }, nodes: [], ...more });
 
 test("an address is read as it was written", () => {
   const address = read(path("prod", "containers", "shop", "a/b", "logs"), "?find=x%26y");
@@ -43,47 +38,24 @@ test("an address is read as it was written", () => {
   assert.equal(withQuery("/a", { find: "", only: "1" }), "/a?only=1");
 });
 
-test("no status is bad unless the cluster lists a problem", () => {
-  for (const state of ["pending", "backoff", "failed", "a_new_state"]) {
-    const waiting = work([status(1), status(2), status(3, { state, ready: false, servingState: { state: "starting" } })]);
-    assert.deepEqual([waiting.level, waiting.ready, workloadState(waiting, true).state], ["busy", 2, state]);
-  }
+test("a workload has the server's counts and level, whatever its statuses say", () => {
+  const summary = service("shop/web", { standing: { level: "warn", state: "expiring" }, count: { ready: 7, wanted: 9 } });
+  const [work] = workloads([summary], new Map([["shop/web", object()]]), new Map([["1", status(1)]]), new Map());
+  assert.deepEqual([work.ready, work.wanted, work.level, work.replicas.length], [7, 9, "warn", 1]);
 });
 
-test("a replica counts as ready by the cluster's answer alone", () => {
-  const shown = (state) => (({ ready, levels }) => [ready, levels[0]])(work([status(1, { servingState: { state } })]));
-  for (const state of ["starting", "retrying", "impaired", "failed", "unknown"]) assert.deepEqual(shown(state), [0, "busy"], state);
-  assert.deepEqual(["yes", "finished", "stopped"].map(shown), [[1, "good"], [1, "good"], [0, "good"]]);
-});
-
-test("a problem marks exactly the replicas and workloads that it names", () => {
-  const crashing = problem(SECOND, "crashing", { services: ["shop/web"], replicas: keys(2, 3) });
-  const impaired = { servingState: { state: "impaired" } };
-  const found = work([status(1), status(2, impaired), status(3, impaired)], crashing);
-  assert.deepEqual([found.levels, found.ready, workloadState(found, true).state], [["good", "bad", "bad"], 1, "crashing"]);
-  assert.equal(found.need.title, "replicas 2, 3");
-
-  const down = problem(about("nodes", "n2"), "down", { node: "n2", services: ["shop/web"], replicas: keys(2) });
-  assert.deepEqual(workloadState(work(THREE, down), true), { state: "down", text: "n2: why" });
-  assert.equal(work(THREE, problem(about("routes", "a.org"), "ends", { warning: true, services: ["shop/web"] })).level, "warn");
-  assert.notEqual(reuse([work(THREE)], [found])[0].level, "good");
+test("a problem of several replicas names them", () => {
+  assert.equal(needs([problem(SECOND, "crashing", { replicas: [status(2).key, status(3).key] })])[0].title, "replicas 2, 3");
 });
 
 test("a workload that stays the same is the same", () => {
-  const [object1, one, two] = [object(), status(1), status(2)];
-  const make = (...statuses) => workloads(new Map([["shop/web", object1]]), new Map(statuses.map((it) => [String(it.key.index), it])), new Map(), []);
-  const first = make(one, two);
-  assert.equal(reuse(first, make(one, two))[0], first[0]);
-  assert.notEqual(reuse(first, make(one, { ...two, restarts: 1 }))[0], first[0]);
-  assert.notEqual(reuse(first, make(one))[0], first[0]);
-});
-
-test("a node shows its problem, or else its state", () => {
-  const node = { id: 1, name: "n1", version: "1", availability: "pause", health: { state: "ready" } };
-  const shown = (...problems) => (({ level, state }) => [level, state])(nodeState(node, needs(problems)));
-  assert.deepEqual(shown(problem(about("nodes", "n2"), "lagging", { node: "n2" })), ["warn", "cordoned"]);
-  assert.deepEqual(shown(problem(about("nodes", "n1", { part: "disk" }), "low", { node: "n1", warning: true })), ["warn", "disk low"]);
-  assert.deepEqual(shown(problem(about("nodes", "n1"), "unreachable", { node: "n1" })), ["bad", "unreachable"]);
+  const [object1, summary, one, two] = [object(), service("shop/web"), status(1), status(2)];
+  const make = (own, ...statuses) => workloads([own], new Map([["shop/web", object1]]), new Map(statuses.map((it) => [String(it.key.index), it])), new Map());
+  const first = make(summary, one, two);
+  assert.equal(reuse(first, make(summary, one, two))[0], first[0]);
+  assert.notEqual(reuse(first, make(summary, one, { ...two, restarts: 1 }))[0], first[0]);
+  assert.notEqual(reuse(first, make(summary, one))[0], first[0]);
+  assert.notEqual(reuse(first, make({ ...summary }, one, two))[0], first[0]);
 });
 
 test("what a repository has applied is below it, at any depth", () => {
@@ -110,6 +82,7 @@ test("numbers, sizes and words", () => {
   assert.equal(ranges([1, 2, 3, 5, 8, 9]), "1 to 3, 5, 8, 9");
   assert.equal(size(41 * 2 ** 30), "41 GiB");
   assert.equal(size(512), "512 B");
+  assert.deepEqual([0, 1, 2].map((count) => several(count, "replica")), ["0 replicas", "1 replica", "2 replicas"]);
   assert.deepEqual(["web10", "web9", "web", "db", "n2/a", "n10"].sort(natural), ["db", "n2/a", "n10", "web", "web9", "web10"]);
   assert.ok(matches("web shop", "shop/web:1.5"));
   assert.ok(!matches("web db", "shop/web"));
@@ -176,12 +149,8 @@ test("every problem is shown with its subject, also one of a newer or an older v
     [problem(about("alerts", "backup/nightly"), "of a newer version"), "alerts", "backup/nightly", false],
   ]) {
     assert.deepEqual(needs([one]).map((need) => [need.kind, need.name]), [[kind, name]], one.object);
-    assert.equal(workloadState(work(THREE, one), true).state === "healthy", !isOfWorkload, one.object);
+    assert.equal(needs([one])[0].workloads.includes("shop/web"), isOfWorkload, one.object);
   }
-});
-
-test("an alert whose cause has ended is not shown as present", () => {
-  assert.deepEqual(alertState(problem(SECOND, "unhealthy", { recovering: true })), { level: "busy", state: "recovering" });
 });
 
 test("nothing is healthy until the problems are known", () => {
@@ -189,7 +158,7 @@ test("nothing is healthy until the problems are known", () => {
   assert.match(uncertainty(true, undefined), /Loading/);
   assert.match(uncertainty(true, { problem: { message: "no leader" } }), /cannot be loaded: no leader/);
   assert.match(uncertainty(false, { problem: null }), /out of date/);
-  assert.equal(workloadState(work(THREE), false).state, "ready");
+  assert.equal(shownState({ state: "healthy" }, "Loading"), "ready");
 });
 
 test("an alert counts as sent only to the receivers that accepted it", () => {
@@ -203,7 +172,7 @@ test("a Docker container has its user's name and project, and cannot be scaled",
   const container = (engineName, project) => {
     const labels = project && { "com.docker.compose.project": project };
     const definition = { meta: { annotations: { "io.smr.docker.id": "1" } }, spec: { engineName, labels } };
-    return workloads(new Map([["docker/c1", { key: { group: "docker", name: "c1" }, definition }]]), new Map(), new Map(), [])[0];
+    return workloads([service("docker/c1")], new Map([["docker/c1", { definition }]]), new Map(), new Map())[0];
   };
   const all = [container("mydb"), container("blog-web-1", "blog"), container("own_name", "blog"), container(undefined)];
   assert.deepEqual(all.map((work) => work.title), ["docker/mydb", "blog/web-1", "blog/own_name", "docker/c1"]);

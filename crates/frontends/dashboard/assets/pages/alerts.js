@@ -2,7 +2,7 @@
 
 import { testAlerts } from "../actions.js";
 import { h } from "../dom.js";
-import { alertState, delivery } from "../health.js";
+import { delivery } from "../health.js";
 import { matches, natural } from "../model.js";
 import { ago, button, command, find, nameOf, nothing, pill, subjectLink, table } from "../parts.js";
 import { prose } from "../prose.js";
@@ -21,7 +21,7 @@ export function alerts({ query }, known) {
   const all = [...lists.alerts.values()].sort((one, other) => natural(one.object, other.object));
   const found = all.filter((alert) => {
     const { kind, group, name } = alert.subject;
-    return matches(text, alert.object, Object.values(nameOf(kind, group, name)).join("/"), alert.node, alertState(alert).state, alert.reason);
+    return matches(text, alert.object, Object.values(nameOf(kind, group, name)).join("/"), alert.node, alert.standing.state, alert.reason);
   });
   return [
     h("h1", null, "Alerts"),
@@ -43,7 +43,7 @@ export function alerts({ query }, known) {
 
 /** @param {import("../health.js").Alert} alert @param {Api.AlertReceiver[] | null | undefined} receivers */
 function row(alert, receivers) {
-  const [subject, { level, state }] = [alert.subject, alertState(alert)];
+  const { subject, standing: { level, state } } = alert;
   const notified = (/** @type {Api.AlertReceiver} */ receiver) => {
     const { level, state } = delivery(alert, receiver);
     return h("div", { key: receiver.name, class: "notified" }, pill(level, state), ` ${receiver.name}`);

@@ -1,15 +1,16 @@
 // The first page: the cluster's problems, if it has any, then the projects with their URLs.
 
 import { h } from "../dom.js";
-import { gitopsLevel, nodeState } from "../model.js";
+import { gitopsLevel, inProgress, readyText, several } from "../model.js";
 import { command, link, pill, to } from "../parts.js";
 import { needRow } from "../problems.js";
 import { prose } from "../prose.js";
 import { may } from "../session.js";
 import { lists, polled } from "../store.js";
+import { nodeSummary, sortedNodes, totals } from "../summary.js";
 import { barsOfNode } from "../usage.js";
 import { eventLine, isStep } from "./events.js";
-import { countReady, projectTable, summaries } from "./projects.js";
+import { projectTable, sortedProjects } from "./projects.js";
 
 /** @typedef {import("../app.js").Known} Known */
 
@@ -28,7 +29,7 @@ export function overview({ query }, known) {
     isEmpty ? firstSteps() : projects(known),
     notes(isEmpty),
     !isEmpty && section("cluster", "Cluster", tiles(known)),
-    h("div", { key: "halves", class: "halves" }, nodes(known), !isEmpty && recentEvents()),
+    h("div", { key: "halves", class: "halves" }, nodes(), !isEmpty && recentEvents()),
   ];
 }
 
@@ -76,11 +77,11 @@ function problems(known, explained) {
 
 /** @param {Known} known */
 function projects(known) {
-  const all = summaries(known);
+  const all = sortedProjects();
   return section(
     "projects",
     link(to("projects"), "Projects"),
-    projectTable(all.slice(0, LIMITS.projects)),
+    projectTable(all.slice(0, LIMITS.projects), known),
     all.length > LIMITS.projects && h("p", null, link(to("projects"), `All ${all.length}`)),
   );
 }
@@ -109,20 +110,19 @@ function tile(level, figure, text, href) {
 
 /** @param {Known} known */
 function tiles(known) {
-  const { ready, wanted } = countReady(known.workloads);
-  const failing = known.workloads.flatMap((it) => it.levels).filter((it) => it === "bad").length;
-  const levels = [...lists.nodes.values()].map((node) => nodeState(node, known.needs).level);
-  const up = levels.filter((level) => level === "good").length;
-  const total = levels.length;
-  const changing = [...lists.rollouts.values()]
-    .filter((it) => ["updating", "canary", "rolling_back"].includes(it.rollout?.state)).length;
+  const { count, failing, nodes: total, readyNodes } = totals();
+  const changing = known.workloads.filter((work) => inProgress(work.rollout)).length;
   const page = to("workloads");
+  // Without a quorum, the counts are what one node last knew.
+  const [calm, note] = readyNodes === null ? ["warn", ", last known"] : ["good", ""];
+  const readyLevel = count.ready < count.wanted ? "busy" : calm;
+  const nodeLevel = readyNodes === total ? "good" : "warn";
   return h("div", { class: "tiles" }, [
     failing > 0
-      ? tile("bad", failing, "replicas failing", `${page}?state=bad`)
-      : tile("good", 0, "replicas failing", page),
-    tile(ready < wanted ? "busy" : "good", `${ready} of ${wanted}`, "replicas ready", page),
-    tile(up < total ? "warn" : "good", `${up} of ${total}`, "nodes ready", to("nodes")),
+      ? tile("bad", failing, `replicas failing${note}`, `${page}?state=bad`)
+      : tile(calm, 0, `replicas failing${note}`, page),
+    tile(readyLevel, readyText(count), `replicas ready${note}`, page),
+    tile(nodeLevel, `${readyNodes ?? "?"} of ${total}`, "nodes ready", to("nodes")),
     alertTile(known),
     changing > 0 && tile("busy", changing, "rollouts in progress", page),
     lists.gitops.size > 0 && gitopsTile(),
@@ -145,17 +145,16 @@ function gitopsTile() {
     : tile("good", lists.gitops.size, "repositories in sync", to("gitops"));
 }
 
-/** @param {Known} known */
-function nodes(known) {
-  const rows = [...lists.nodes.values()].slice(0, LIMITS.nodes).map((node) => {
-    const { level, state } = nodeState(node, known.needs);
+function nodes() {
+  const rows = sortedNodes().slice(0, LIMITS.nodes).map((node) => {
+    const { standing: { level, state }, replicas } = nodeSummary(node);
     return h(
       "div",
       { key: String(node.id), class: "node" },
       h("a", { href: to("nodes", node.name), class: "name" }, node.name),
       pill(level, state),
       barsOfNode(node),
-      h("span", { class: "dim" }, `${node.replicas} replicas${node.leader ? ", leader" : ""}`),
+      h("span", { class: "dim" }, several(replicas, "replica"), node.leader && ", leader"),
     );
   });
   const hidden = lists.nodes.size - rows.length;

@@ -3,7 +3,7 @@
 import { now, question } from "../dialog.js";
 import { h } from "../dom.js";
 import { brief, stepOf } from "../model.js";
-import { ago, answered, button, field, nameList, pill, table } from "../parts.js";
+import { ago, answered, button, field, losses, nameList, pill, table } from "../parts.js";
 import { prose } from "../prose.js";
 import { api, may } from "../session.js";
 import { ask, every } from "../store.js";
@@ -30,10 +30,11 @@ export function releases(name, works) {
   const { group } = works[0];
   const revisions = works.map((work) => work.object?.revision);
   const answer = ask(`projects/${encodeURIComponent(group)}`, `${revisions} ${every(5)}`);
+  const since = changesSince(answer.data?.releases?.[0], works);
   // A group that no Compose file has created has no releases, but can be rolled back too.
   const content = answer.error?.code === "not_found"
-    ? releaseTable(name, {})
-    : answered(answer, (project) => releaseTable(name, project));
+    ? releaseTable(name, {}, false)
+    : answered(answer, (project) => releaseTable(name, project, Boolean(since)));
   const canRollBack = may("change") && works.some((work) => work.generation > 1);
   const label = `Roll back ${name}`;
   const action = canRollBack && button("Roll back", () => offerRollback(name, group), { label });
@@ -46,7 +47,7 @@ export function releases(name, works) {
       h("h2", null, "Releases"),
       h("div", { class: "buttons" }, action),
     ),
-    changesSince(answer.data?.releases?.[0], works),
+    since,
     content,
   );
 }
@@ -66,8 +67,12 @@ function changesSince(release, works) {
   return names.length > 0 && h("p", { key: "since", class: "dim since" }, text, nameList(names));
 }
 
-/** @param {string} name @param {Api.ProjectView} project */
-function releaseTable(name, { group = name, releases: all = [] }) {
+/**
+ * @param {string} name
+ * @param {Api.ProjectView} project
+ * @param {boolean} isEdited whether a service has changed since the newest release
+ */
+function releaseTable(name, { group = name, releases: all = [] }, isEdited) {
   if (all.length === 0) {
     return h("div", { class: "empty" }, "No releases. Applying a Compose file records one.");
   }
@@ -75,7 +80,8 @@ function releaseTable(name, { group = name, releases: all = [] }) {
     const { number, status, changed = [], steps = [], restores, time, by, commit } = release;
     const rollback = restores ? `rollback to release ${restores}` : restores === 0 && "rollback";
     const details = status?.message ? prose(status.message) : rollback;
-    const canReturn = may("change") && release !== all[0] && status?.state !== "failed";
+    const isCurrent = release === all[0] && !isEdited;
+    const canReturn = may("change") && !isCurrent && status?.state !== "failed";
     const label = `Return ${name} to release ${number}`;
     const state = status?.state ?? "progressing";
     const source = commit && [", commit ", h("code", null, commit.slice(0, 7))];
@@ -122,6 +128,7 @@ const offerRollback = (name, group, to) => now(async () => {
     effect: () => [
       h("p", null, `Returns these services to ${target}.`),
       h("ul", { class: "plan" }, services.map(plannedChange)),
+      losses(plan.losses),
       notes,
     ],
     action: "Roll back",

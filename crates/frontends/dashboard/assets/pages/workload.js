@@ -2,7 +2,7 @@
 
 import { goBack, remove, replicaName, restart, restartReplica, rollout, runCommand, scale } from "../actions.js";
 import { h } from "../dom.js";
-import { canScale, composeProject, fullName, isDockerContainer, reasonOf, shortName, stateOf, workloadState } from "../model.js";
+import { canScale, composeProject, fullName, inProgress, isDockerContainer, shortName, shownState } from "../model.js";
 import { ago, answered, bar, button, choose, link, nothing, pill, table, tabs, to } from "../parts.js";
 import { needRow } from "../problems.js";
 import { prose } from "../prose.js";
@@ -31,7 +31,7 @@ export function workload(address, known) {
     known.workloads.find((work) => work.title === wanted || `${work.group}/${work.object?.definition.spec.engineName}` === wanted);
   if (!work) return [h("h1", null, wanted), h("p", null, "Workload not found. It may have been deleted. ", link(to("workloads"), "All workloads"))];
   const { group, name, shown } = work;
-  const { state } = workloadState(work, !known.uncertainty);
+  const state = shownState(work.summary.standing, known.uncertainty);
   const needs = known.needs.filter((need) => need.workloads.includes(work.key) && !(need.title === "rollout" && need.state === "paused")).slice(0, view === "" ? 5 : 0);
   const owner = work.object?.definition.meta.owner;
   const views = {
@@ -110,14 +110,14 @@ function certificates(work, shown, now) {
 
 /** Renders the progress of a rollout. @param {Workload} work */
 function progress(work) {
-  const { rollout: now, replicas: { length } } = work;
-  const going = now && ["updating", "canary", "paused", "rolling_back"].includes(now.state) && now.to <= work.generation;
-  if (!going) return null;
+  const { replicas: { length }, summary: { updated } } = work;
+  const now = inProgress(work.rollout);
+  if (!now || now.to > work.generation) return null;
   const acts = { updating: ["pause", "Pause"], paused: ["resume", "Resume"], canary: ["promote", "Promote"], rolling_back: ["pause", "Pause"] };
   const [act, title] = acts[/** @type {"paused"} */ (now.state)];
   return h("div", { class: "change" },
     h("strong", null, `Generation ${now.from} to ${now.to}`), pill(now.state === "paused" ? "warn" : "busy", now.state),
-    bar(work.changed / Math.max(1, length), `${work.changed} of ${length} replicas${now.failed?.length ? `, ${now.failed.length} failed` : ""}`),
+    bar(updated / Math.max(1, length), `${updated} of ${length} replicas${now.failed?.length ? `, ${now.failed.length} failed` : ""}`),
     now.message && h("span", null, prose(now.message)),
     may("change") && h("span", { class: "buttons" }, button(title, () => rollout(work, act)), !now.restored && button(`Roll back to ${now.from}`, () => goBack(work, now.from))));
 }
@@ -133,25 +133,25 @@ function replicas(work, open) {
   const placement = h("details", { class: "placement" }, h("summary", null, "Explain placement"), open === "placement" && why(work.group, work.name, work.nodes.join()));
   placement.props.ontoggle = (/** @type {any} */ event) => event.target.open !== (open === "placement") && choose({ why: event.target.open ? "placement" : "" });
   placement.props.open = open === "placement";
-  const levels = new Map(work.replicas.map((status, at) => [status, work.levels[at]]));
-  const levelOf = (/** @type {Api.ReplicaStatus} */ status) => levels.get(status) ?? "busy";
+  const standingOf = (/** @type {Api.ReplicaStatus} */ status) => work.summary.replicas[status.key.index];
   return [table("Replicas", COLUMNS, work.replicas, (status) => {
     const name = fullName(status);
     const title = replicaName(work.group, name);
+    const { level, state, text, since } = standingOf(status);
     const isOpen = open === name;
     const logs = `${to("containers", work.group, work.name, "logs")}?r=${encodeURIComponent(name)}`;
     const old = status.generation > 0 && status.generation < work.generation;
     return {
       key: name,
-      level: levelOf(status),
+      level,
       cells: [
         h("a", { href: logs, class: "name" }, isDockerContainer(work.object) ? title : shortName(status)),
-        pill(levelOf(status), stateOf(status)),
-        ago(status.since),
+        pill(level, state),
+        ago(since),
         status.node && link(to("nodes", status.node), status.node),
         String(status.restarts),
         h("span", { class: "address" }, Object.values(status.serving ?? status.addresses ?? {})[0] ?? ""),
-        [prose(reasonOf(status)), status.retryAt && Date.parse(status.retryAt) > Date.now() && [" retrying in ", ago(status.retryAt)], old && h("span", { class: "dim" }, ` still on generation ${status.generation}`)],
+        [prose(text), status.retryAt && Date.parse(status.retryAt) > Date.now() && [" retrying in ", ago(status.retryAt)], old && h("span", { class: "dim" }, ` still on generation ${status.generation}`)],
         [
           status.startedAt && h("a", { href: logs, "aria-label": `Logs of ${title}` }, "Logs"),
           !status.node && h("button", { type: "button", "aria-expanded": String(isOpen), "aria-label": `Explain why ${title} is not scheduled`, onclick: () => choose({ why: isOpen ? "" : name }) }, "Explain"),
@@ -162,12 +162,12 @@ function replicas(work, open) {
       below: isOpen && why(work.group, name, status.since),
     };
   // Always redraw an expanded row, because its content comes from a separate request.
-  }, (status) => (open === fullName(status) ? String(Math.random()) : `${levelOf(status)} ${work.generation}`)), placement];
+  }, (status) => (open === fullName(status) ? String(Math.random()) : `${JSON.stringify(standingOf(status))} ${work.generation}`)), placement];
 }
 
 /** @param {Workload} work */
 function changes(work) {
-  const version = `${work.generation} ${work.changed} ${work.rollout?.state}`;
+  const version = `${work.generation} ${work.summary.updated} ${work.rollout?.state}`;
   const answer = ask(`rollouts/${encodeURIComponent(work.group)}/${encodeURIComponent(work.name)}`, version);
   return answered(answer, (/** @type {any} */ data) => table("History", [
     { title: "Generation", width: "6.5rem" }, { title: "Age", width: "6rem" }, { title: "Author", width: "minmax(0,1fr)" }, { title: "Changes", width: "minmax(0,3fr)" },

@@ -2,10 +2,11 @@
 
 import { workloadActions } from "../actions.js";
 import { h } from "../dom.js";
-import { matches, workloadState } from "../model.js";
+import { inProgress, matches, readyText, shownState, word } from "../model.js";
 import { choose, find, nodeLinks, nothing, objectLink, pill, select, squares, table } from "../parts.js";
 import { prose } from "../prose.js";
 import { hostsOf, listensAt, publishedPorts } from "../published.js";
+import { projectNamed } from "../summary.js";
 
 /** @typedef {import("../model.js").Workload} Workload */
 
@@ -25,7 +26,7 @@ const SERVICE_COLUMNS = [{ ...COLUMNS[0], title: "Service" }, ...COLUMNS.slice(1
 export function workloads({ query }, known) {
   const { find: text = "", state = "", by = "group" } = query;
   const found = known.workloads.filter((work) =>
-    (!state || (state === "bad" ? ["bad", "warn"].includes(work.level) : state === "changing" ? work.level === "busy" : work.level === "good")) &&
+    (!state || (state === "bad" ? ["bad", "warn"].includes(work.level) : state === "changing" ? work.level === "busy" || inProgress(work.rollout) : work.level === "good")) &&
     (!text || matches(text, ...searchable(work))));
   /** @type {Map<string, Workload[]>} */
   const groups = new Map();
@@ -42,8 +43,7 @@ export function workloads({ query }, known) {
       select("Group by", "by", by, [["group", "group"], ["node", "node"], ["image", "image"], ["none", "none"]])),
     found.length === 0 && nothing(known.workloads.length, "workloads"),
     [...groups].map(([name, works]) => {
-      const ready = works.reduce((sum, work) => sum + work.ready, 0);
-      const wanted = works.reduce((sum, work) => sum + work.wanted, 0);
+      const count = by === "group" && projectNamed(name)?.count;
       const isClosed = (query.closed ?? "").split(",").includes(name) !== many;
       const toggle = () => {
         const closed = new Set((query.closed ?? "").split(",").filter(Boolean));
@@ -51,14 +51,14 @@ export function workloads({ query }, known) {
         choose({ closed: [...closed].join() });
       };
       return h("section", { key: name, class: "group" },
-        name && h("h2", null, h("button", { type: "button", "aria-expanded": String(!isClosed), onclick: toggle }, name), h("span", { class: "dim" }, `${ready} of ${wanted} ready`)),
-        !isClosed && table(name || "Workloads", COLUMNS, works, (work) => row(work, !known.uncertainty), by === "group" ? () => known.uncertainty : undefined));
+        name && h("h2", null, h("button", { type: "button", "aria-expanded": String(!isClosed), onclick: toggle }, name), count && h("span", { class: "dim" }, `${readyText(count)} ready`)),
+        !isClosed && table(name || "Workloads", COLUMNS, works, (work) => row(work, known.uncertainty), by === "group" ? () => known.uncertainty : undefined));
     }),
   ];
 }
 
 /** @param {string} label @param {Workload[]} works @param {import("../app.js").Known} known */
-export const workloadTable = (label, works, known) => table(label, SERVICE_COLUMNS, works, (work) => row(work, !known.uncertainty, work.level === "busy"));
+export const workloadTable = (label, works, known) => table(label, SERVICE_COLUMNS, works, (work) => row(work, known.uncertainty, work.level === "busy"));
 
 /** Renders an image so that a narrow column breaks it between registry, name and tag. @param {string} image */
 const imageName = (image) => h("span", { class: "image" }, image.match(/.+?([/:@]|$)/g)?.map((part) => h("span", { class: "whole" }, part)));
@@ -73,17 +73,19 @@ function searchable(work) {
     ...Object.entries(meta?.labels ?? {}).map((pair) => pair.join("="))];
 }
 
-/** @param {Workload} work @param {boolean} isCertain whether all problems are known */
-function row(work, isCertain, showsReason = true) {
-  const { state, text } = workloadState(work, isCertain);
-  const changing = work.level !== "good" && work.changed < work.replicas.length ? `updated: ${work.changed} of ${work.replicas.length}` : "";
+/** @param {Workload} work @param {string} uncertainty */
+function row(work, uncertainty, showsReason = true) {
+  const { standing, updated, replicas } = work.summary;
+  const [state, text] = [shownState(standing, uncertainty), standing.text];
+  const rollout = inProgress(work.rollout);
+  const changing = rollout && `${word(rollout.state)}: ${updated} of ${work.replicas.length} updated`;
   const published = addresses(work);
   return {
     key: work.key,
     level: work.level,
     cells: [
       objectLink("containers", work.group, work.name),
-      work.object?.definition.spec.schedule ? null : [h("span", { class: "count" }, `${work.ready} of ${work.wanted}`), squares(work.replicas, (status) => work.levels[work.replicas.indexOf(status)])],
+      work.object?.definition.spec.schedule ? null : [h("span", { class: "count" }, `${work.ready} of ${work.wanted}`), squares(work.replicas, (status) => replicas[status.key.index].level)],
       imageName(work.image),
       nodeLinks(work.nodes),
       [published.slice(0, 3).map((address) => h("div", { class: "address" }, address)), published.length > 3 && h("span", { class: "dim" }, `${published.length - 3} more`)],

@@ -116,12 +116,12 @@ impl Played {
         let of_replica = |it: &ReplicaStatus| {
             json!({
                 "object": it.key.to_string(), "state": it.state, "reason": it.reason.as_ref().map(|it| &it.message),
-                "help": format!("smrctl logs {}", it.key), "since": it.since, "times": 1,
+                "help": format!("smrctl logs {}", it.key), "since": it.since, "noted": it.since, "times": 1,
             })
         };
         let of_route = json!({
             "object": "route/shop.example.com", "state": "no certificate", "reason": HOSTILE,
-            "help": "smrctl get routes", "since": ago(600), "times": 1,
+            "help": "smrctl get routes", "since": ago(600), "noted": ago(590), "times": 1,
         });
 
         let replicas = self.0.replicas.lock().unwrap();
