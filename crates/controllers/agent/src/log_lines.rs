@@ -115,12 +115,10 @@ impl LocalReplicas {
         }
         let _ = out.send(LogLine::notice(LineKind::Live, start, String::new())).await;
         let read = sources.iter().filter(|it| it.saved.is_some()).map(Source::state).collect();
-        self.follow(
-            &LinesQuery { tail: None, since: query.since.max(Some(start)), ..query.clone() },
-            read,
-            out,
-        )
-        .await
+        // A container may have started before its status was stored. Such a one is read from its beginning.
+        let since = query.since.max(Some(start));
+        let positions = sources.iter().map(|it| (it.container.clone(), since)).collect();
+        self.follow(&LinesQuery { tail: None, ..query.clone() }, read, positions, out).await
     }
 
     /// A container may be removed before it is noticed, or before it is read to its end, so its file is read too.
@@ -128,11 +126,11 @@ impl LocalReplicas {
         &self,
         query: &LinesQuery,
         mut read: BTreeSet<source::State>,
+        mut positions: BTreeMap<String, Option<Timestamp>>,
         out: &mpsc::Sender<LogLine>,
     ) -> Result<(), smr_control::Error> {
         let mut changes = self.control.reflector([STATUSES.range()]);
-        let (mut readers, mut reading, mut positions) =
-            (FuturesUnordered::new(), BTreeSet::new(), BTreeMap::new());
+        let (mut readers, mut reading) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             let (sources, expects_more) = self.sources(query)?;
             for source in sources {

@@ -136,6 +136,12 @@ impl LogLine {
         }
     }
 
+    /// Returns whether this is a gap for all of a node, which the node's next [`LineKind::Live`]
+    /// closes. The gap of one replica stays.
+    pub fn is_outage(&self) -> bool {
+        self.kind == LineKind::Gap && self.replica.name.is_empty()
+    }
+
     /// Returns the text for a reader, in which the end of a container stands out.
     pub fn shown(&self, with_time: bool) -> Vec<u8> {
         let time = if with_time { format!("{:.9} ", self.time) } else { String::new() };

@@ -124,10 +124,8 @@ impl Source {
                     // The engine breaks the stream of a container that is being removed, whose saved log follows.
                     && !(follow && engine.inspect(&source.container).await.is_ok_and(|it| it.is_none_or(|it| it.state != EngineState::Running)))
                 {
-                    let _ = lines
-                        .out
-                        .send(gap(format!("{}: {}", lines.replica, error_chain(&error))))
-                        .await;
+                    let why = gap(format!("{}: {}", lines.replica, error_chain(&error)));
+                    let _ = lines.out.send(LogLine { replica: lines.replica.clone(), ..why }).await;
                 }
             }
             lines.finish().await;

@@ -9,7 +9,11 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt as _, future::ready, stream::FuturesUnordered};
+use futures_util::{
+    StreamExt as _,
+    future::ready,
+    stream::{self, FuturesUnordered},
+};
 use jiff::Timestamp;
 use smr_wire::{ApiError, LineKind, LinesQuery, LogCursor, LogLine, LogScope};
 use tokio::sync::mpsc;
@@ -55,12 +59,20 @@ pub fn merge_nodes(
     let merger = Merger { nodes, query: LinesQuery { follow, ..query }, cursor: Arc::default() };
     let lines = produce(async move |out| merger.run(first, now, &out).await);
 
-    // Each retry finds the same problem.
+    // Each retry finds the same problem. Once a node has caught up, its next outage is news again.
     let mut reported = BTreeSet::new();
-    let mut is_new = move |gap: &LogLine| {
-        reported.len() < MAX_GAPS && reported.insert((gap.node.clone(), gap.text.clone()))
+    let mut is_new = move |line: &LogLine| match line.kind {
+        LineKind::Gap => {
+            let gap = (line.node.clone(), line.is_outage(), line.time, line.text.clone());
+            reported.len() < MAX_GAPS && reported.insert(gap)
+        }
+        LineKind::Live => {
+            reported.retain(|(node, is_outage, ..)| !(*is_outage && *node == line.node));
+            true
+        }
+        _ => true,
     };
-    lines.filter(move |line| ready(line.kind != LineKind::Gap || is_new(line))).boxed()
+    lines.filter(move |line| ready(is_new(line))).boxed()
 }
 
 impl<N: LogNodes> Merger<N> {
@@ -90,7 +102,12 @@ impl<N: LogNodes> Merger<N> {
 
         let named =
             self.nodes.open(node, query).map(move |it| LogLine { node: name.clone(), ..it });
-        named.filter(move |line| ready(lock(&cursor).accept(line))).fuse().boxed()
+        let unread = named.flat_map(move |line| {
+            let mut cursor = lock(&cursor);
+            let gap = cursor.gap_before(&line);
+            stream::iter(gap.into_iter().chain(cursor.accept(&line).then_some(line)))
+        });
+        unread.fuse().boxed()
     }
 
     async fn follow(

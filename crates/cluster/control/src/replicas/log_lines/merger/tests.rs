@@ -1,7 +1,6 @@
 //! Cuts a log anywhere, with skewed clocks and a replica that moves. Time is simulated.
 
 use super::*;
-use futures_util::stream;
 use smr_model::ReplicaKey;
 use tokio::time::{Instant, sleep_until};
 
@@ -163,4 +162,25 @@ async fn a_slow_node_does_not_hold_back_a_followed_log() {
 
     let rest: Vec<_> = log.collect().await;
     assert_eq!(texts(first.into_iter().chain(rest)), all_texts());
+}
+
+/// A node whose stream fails twice before it goes live, and then again.
+struct Flapping;
+
+impl LogNodes for Flapping {
+    fn open(&self, _: u64, _: LinesQuery) -> Lines {
+        let live = LogLine::notice(LineKind::Live, clock(0, START), String::new());
+        stream::iter([gap("it is down"), gap("it is down"), live, gap("it is down")]).boxed()
+    }
+
+    fn writers(&self, _: &LinesQuery) -> Result<Option<BTreeMap<u64, String>>, ApiError> {
+        Ok(None)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_outage_of_a_node_is_reported_once() {
+    let log = merge_nodes(Flapping, names(0..1), query(), clock(0, START));
+    let kinds: Vec<_> = log.skip(1).map(|line| line.kind).collect().await;
+    assert_eq!(kinds, [LineKind::Gap, LineKind::Live, LineKind::Gap]);
 }
