@@ -7,6 +7,7 @@ pub(crate) mod host_conflicts;
 pub(crate) mod ingress;
 pub(crate) mod isolated_networks;
 pub(crate) mod members;
+pub(crate) mod missing_networks;
 pub(crate) mod neighbours;
 pub(crate) mod owners;
 pub(crate) mod replaced_mounts;

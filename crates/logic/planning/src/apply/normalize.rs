@@ -67,7 +67,7 @@ impl Planner<'_> {
         Ok(OBJECTS.keys(&objects.kvs).iter().any(|key| key.name == name))
     }
 
-    fn has_external_network(&self, name: &str) -> Result<bool, Error> {
+    pub(crate) fn has_external_network(&self, name: &str) -> Result<bool, Error> {
         let nodes = self.scan(NODES.query())?;
         Ok(NODES.readable(&nodes.kvs).any(|(_, node, _)| node.external_networks.contains(name)))
     }

@@ -145,6 +145,7 @@ impl Planner<'_> {
         }
         self.refuse_new_hazards(&replacements)?;
         let schedule_warnings = crate::checks::schedules::check_schedules(&replacements)?;
+        let network_warnings = self.check_networks_exist(apply, &replacements)?;
 
         let of_project = (!apply.compose.projects.is_empty()).then_some(omitted);
         let mut admission = self.admit_ingress_without(&replacements, leaving, of_project)?;
@@ -204,6 +205,7 @@ impl Planner<'_> {
             )?);
         }
         warnings.extend(volume_warnings.into_iter().chain(schedule_warnings));
+        warnings.extend(network_warnings);
 
         let affected = request.affected.into_keys().collect();
         Ok(ObjectPlan { parts, results, warnings, displaced: admission.displaced, affected })
@@ -577,7 +579,7 @@ impl Planner<'_> {
         let mut event = self.event("changed", wanted.key(), &verb, request.actor);
         if !is_equal && wanted.kind() == Kind::Containers {
             let summary = if request.apply.is_compose_service(&wanted.key()) {
-                self.changed_service(&stored.definition, wanted, changes).summary()
+                self.changed_service(&stored.definition, wanted, changes, false).summary()
             } else {
                 crate::summary(stored, object)
             };

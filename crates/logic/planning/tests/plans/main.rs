@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod losses;
+mod missing_networks;
 mod one_offs;
 
 use std::{
