@@ -170,6 +170,10 @@ impl From<ApiError> for Error {
 /// Classifies a transport failure by its cause chain.
 pub(crate) fn transport_error(url: &str, err: Cause, connecting: bool) -> Error {
     let url = url.to_owned();
+    if smr_pki::is_certificate_refused(&*err) {
+        let cause = RootCause(smr_pki::explain_handshake(&*err).unwrap_or_default());
+        return Error::Tls { url, source: Box::new(RefusedCertificate(cause)) };
+    }
     if let Some(tls_error) = chain(&*err).into_iter().find_map(as_tls) {
         let cause = smr_pki::explain_handshake(&*err)
             .map_or_else(|| RootCause::from_error(&*err), RootCause);
@@ -203,7 +207,18 @@ fn as_tls<'a>(err: &'a (dyn StdError + 'static)) -> Option<&'a rustls::Error> {
 #[error(transparent)]
 struct UntrustedServer(RootCause);
 
+/// The server no longer accepts the context's certificate.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct RefusedCertificate(RootCause);
+
 impl Error {
+    /// Returns whether the handshake failed because the context's certificate is revoked, expired or of
+    /// another CA.
+    pub fn is_certificate_refused(&self) -> bool {
+        matches!(self, Self::Tls { source, .. } if source.is::<RefusedCertificate>())
+    }
+
     /// Returns whether the address leads to a worker or a stranger, to whom nothing was sent.
     pub(crate) fn is_untrusted_server(&self) -> bool {
         matches!(self, Self::Tls { source, .. } if source.is::<UntrustedServer>())

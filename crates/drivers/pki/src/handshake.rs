@@ -15,19 +15,31 @@ pub fn explain_handshake(error: &(dyn Error + 'static)) -> Option<String> {
             Some("the peer presented no certificate".to_owned())
         }
         Some(_) => None,
-        None => find_alert(error),
+        None => explain_alert(&find_alert(error)?),
     }
 }
 
-/// Finds a TLS alert in the error text, because HTTP/2 keeps only the message of the underlying
-/// error.
+/// Returns whether the peer has refused our certificate as revoked, expired or of another CA.
+pub fn is_certificate_refused(error: &(dyn Error + 'static)) -> bool {
+    let alert = match find(error) {
+        Some(TlsError::AlertReceived(alert)) => Some(format!("{alert:?}")),
+        _ => find_alert(error),
+    };
+    matches!(
+        alert.as_deref(),
+        Some("CertificateRevoked" | "CertificateExpired" | "UnknownCA" | "DecryptError")
+    )
+}
+
+/// Finds the name of a TLS alert in the error text, because HTTP/2 keeps only the message of the
+/// underlying error.
 fn find_alert(error: &(dyn Error + 'static)) -> Option<String> {
     let mut next = Some(error);
     while let Some(error) = next {
         let text = error.to_string();
         if let Some((_, alert)) = text.split_once("received fatal alert: ") {
             let name = alert.split(|c: char| !c.is_ascii_alphanumeric()).next();
-            return name.and_then(explain_alert);
+            return name.map(str::to_owned);
         }
         next = error.source();
     }

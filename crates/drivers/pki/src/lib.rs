@@ -45,7 +45,7 @@ pub use credentials::{Credentials, NodeOutcome, node_credentials};
 pub use data_key::{DataKey, DigestKey, EncryptionError, SecretBytes};
 pub use error::PkiError;
 pub use files::{ensure_private_dir, read_private, replace_file, write_private};
-pub use handshake::explain_handshake;
+pub use handshake::{explain_handshake, is_certificate_refused};
 pub use hosts::{HostCertificate, WebAuthority};
 pub use identity::{Identity, PeerIdentity};
 pub use join::{JoinToken, JoinTokenError};

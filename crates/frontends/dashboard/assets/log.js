@@ -7,6 +7,9 @@ const MOST = 20_000;
 /** Lines per block. The browser lays out only the visible blocks. */
 const BLOCK = 200;
 
+/** The origins of lines, as in `logs.rs`. Those below `NOTE` are output. */
+const [NOTE, GAP, OUTAGE, CAUGHT_UP] = [2, 3, 4, 5];
+
 /** @typedef {{time: string, replica: string, origin: number, text: string, row?: HTMLElement}} Line */
 
 /** Strips terminal escape sequences. @param {string} text */
@@ -24,12 +27,15 @@ export function pattern(find) {
 }
 
 export class LogView {
-  /** @param {HTMLElement} place @param {() => void} told called when the view's status changes */
-  constructor(place, told) {
-    this.place = place;
+  /** @param {() => void} told called when the view's status changes */
+  constructor(told) {
+    /** @type {HTMLElement} */
+    this.place = document.createElement("div");
     this.told = told;
     /** @type {Line[]} */
     this.lines = [];
+    /** The line that marks each node whose lines are missing. @type {Map<string, Line>} */
+    this.outages = new Map();
     /** @type {Map<string, number>} */
     this.colours = new Map();
     /** @type {RegExp | null} */
@@ -37,28 +43,45 @@ export class LogView {
     this.only = false;
     this.follows = true;
     this.unseen = 0;
+    /** The number of lines that made room for newer ones. */
     this.dropped = 0;
-    place.addEventListener("scroll", () => {
+    this.hasGap = false;
+  }
+
+  /** Moves the lines into an element. @param {HTMLElement} place */
+  attach(place) {
+    place.replaceChildren(...this.place.children);
+    this.place = place;
+    this.follows = true;
+    this.unseen = 0;
+    this.toEnd();
+    place.onscroll = () => {
       const follows = place.scrollHeight - place.scrollTop - place.clientHeight < 40;
       if (follows === this.follows) return;
       this.follows = follows;
       if (follows) this.unseen = 0;
       this.told();
-    }, { passive: true });
+    };
   }
 
-  clear() {
-    this.place.replaceChildren();
-    this.lines = [];
-    this.unseen = 0;
-    this.dropped = 0;
+  /** @param {string} node */
+  endOutage(node) {
+    const line = this.outages.get(node);
+    if (!line) return;
+    this.outages.delete(node);
+    this.lines = this.lines.filter((it) => it !== line);
+    line.row?.remove();
   }
 
-  /** @param {[string, string, number, string][]} lines @param {number} dropped */
-  add(lines, dropped) {
-    this.dropped += dropped;
-    for (const [time, replica, origin, text] of lines) {
-      const line = { time, replica, origin, text: plain(text) };
+  /** @param {[string, string, number, string][]} lines */
+  add(lines) {
+    for (const [time, source, origin, text] of lines) {
+      if (origin === CAUGHT_UP) this.endOutage(source);
+      if (origin === CAUGHT_UP || (origin === OUTAGE && this.outages.has(source))) continue;
+      const line = { time, replica: origin === OUTAGE ? "" : source, origin, text: plain(text) };
+      if (origin === OUTAGE) this.outages.set(source, line);
+      this.hasGap ||= origin === GAP;
+      if (!this.follows) this.unseen++;
       this.show(line);
       let at = this.lines.length;
       // Older lines from a slow node may arrive late.
@@ -73,10 +96,10 @@ export class LogView {
     for (const old of this.lines.splice(0, Math.max(0, this.lines.length - MOST))) {
       const block = old.row?.parentElement;
       old.row?.remove();
+      this.dropped++;
       if (block?.childElementCount === 0) block.remove();
     }
     if (this.follows) this.toEnd();
-    else this.unseen += lines.length;
     this.told();
   }
 
@@ -95,7 +118,9 @@ export class LogView {
 
   /** @param {string} find @param {boolean} only hide lines that do not match */
   search(find, only) {
-    this.find = pattern(find);
+    const wanted = pattern(find);
+    if (wanted?.source === this.find?.source && only === this.only) return;
+    this.find = wanted;
     this.only = only;
     this.lines.forEach((line) => this.show(line));
     if (this.follows) this.toEnd();
@@ -121,10 +146,10 @@ export class LogView {
       at = (part.index ?? 0) + part[0].length;
     }
     // A note is a message of the cluster. The backticks in a container's output are its own.
-    if (line.origin === 2 && at === 0) text.append(...splitAtCode(line.text).map((part, index) => (index % 2 ? code(part) : part)));
+    if (line.origin >= NOTE && at === 0) text.append(...splitAtCode(line.text).map((part, index) => (index % 2 ? code(part) : part)));
     else text.append(line.text.slice(at));
     row.className = `line o${line.origin} c${this.colours.get(line.replica)} ${parts.length ? "found" : ""}`;
-    row.hidden = this.only && this.find !== null && parts.length === 0 && line.origin !== 2;
+    row.hidden = this.only && this.find !== null && parts.length === 0 && line.origin < NOTE;
     const time = span("when", new Date(line.time).toLocaleTimeString("en-GB") + line.time.slice(19, 23));
     row.replaceChildren(time, span("who", line.replica), text);
   }

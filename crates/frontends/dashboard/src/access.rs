@@ -120,6 +120,19 @@ impl AccessMode {
         }
     }
 
+    /// Returns what a page is told when the cluster has refused the user of its relay.
+    pub(crate) fn explain_refusal(&self, refusal: ApiError, authorization: &str) -> ApiError {
+        match self {
+            // The browser is still signed in, so a new link would not help.
+            Self::Loopback { .. } => ApiError { code: Code::Forbidden, ..refusal },
+            // Sessions share a relay. One that is still valid reconnects, and gets a new one.
+            Self::Node { .. } => {
+                let reconnect = ApiError { code: Code::Unavailable, ..refusal };
+                self.authenticate(Some(authorization)).err().unwrap_or(reconnect)
+            }
+        }
+    }
+
     /// Returns the requested context and all available ones. `-` means the first one.
     pub(crate) fn contexts(&self, requested: String) -> Result<(String, Vec<String>), ApiError> {
         match self {

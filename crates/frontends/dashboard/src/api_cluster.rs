@@ -12,17 +12,15 @@ use crate::cluster::{ApiResponse, Cluster, LogChunk, Request, RunOutput, Stream}
 /// A cluster reached through its control API.
 pub struct ApiCluster(pub Client);
 
-/// Converts a client error to an API error. Any error not sent by the cluster becomes
-/// `Unavailable`.
+/// Converts a client error to an API error. A certificate that the handshake refuses becomes
+/// `Unauthenticated`, and any other error not sent by the cluster `Unavailable`.
 pub fn to_api_error(error: ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => *error,
         error => {
-            let unavailable = ApiError::new(Code::Unavailable, error.to_string());
-            match error.hint() {
-                Some(hint) => unavailable.hint(hint),
-                None => unavailable,
-            }
+            let is_refused = error.is_certificate_refused();
+            let code = if is_refused { Code::Unauthenticated } else { Code::Unavailable };
+            ApiError { hint: error.hint(), ..ApiError::new(code, error.to_string()) }
         }
     }
 }

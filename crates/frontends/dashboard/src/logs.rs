@@ -1,9 +1,7 @@
 //! The lines of a log as a page gets them.
 
-use std::{collections::VecDeque, sync::Arc};
+use jiff::Timestamp;
 
-/// Maximum number of lines buffered for a slow page. Older ones are dropped and counted.
-const MAX_BUFFERED_LINES: usize = 10_000;
 /// Maximum line length. Longer lines are truncated.
 const MAX_LINE_BYTES: usize = 16 << 10;
 
@@ -14,6 +12,12 @@ pub(crate) enum Origin {
     Stderr = 1,
     /// A note about the container rather than its output.
     Note = 2,
+    /// Lines are missing here.
+    Gap = 3,
+    /// The lines of a node are missing, until it has caught up.
+    Outage = 4,
+    /// A node has caught up. The page removes its outage.
+    CaughtUp = 5,
 }
 
 /// A line of a log.
@@ -21,10 +25,16 @@ pub(crate) enum Origin {
 pub(crate) struct Line {
     /// RFC 3339 with nine fractional digits, so that string order equals time order.
     pub(crate) time: String,
-    /// The generated replica name.
-    pub(crate) replica: Arc<str>,
+    /// The generated replica name; for an outage and its end, the node.
+    pub(crate) source: String,
     pub(crate) origin: Origin,
     pub(crate) text: String,
+}
+
+impl Line {
+    pub(crate) fn new(time: Timestamp, source: &str, origin: Origin, text: String) -> Self {
+        Self { time: format!("{time:.9}"), source: source.to_owned(), origin, text }
+    }
 }
 
 /// A splitter that turns one replica's log chunks into lines, separately for each stream.
@@ -66,7 +76,7 @@ pub(crate) fn line_text(bytes: &[u8]) -> String {
 
 impl Splitter {
     /// Adds a chunk and returns the timestamp and text of each complete line.
-    pub(crate) fn push(&mut self, stderr: bool, chunk: &[u8]) -> Vec<(Option<String>, String)> {
+    pub(crate) fn push(&mut self, stderr: bool, chunk: &[u8]) -> Vec<(Option<Timestamp>, String)> {
         let rest = &mut self.rest[usize::from(stderr)];
         let mut lines = Vec::new();
         for segment in chunk.split_inclusive(|byte| *byte == b'\n') {
@@ -80,7 +90,7 @@ impl Splitter {
     }
 
     /// Returns the remaining output that has no newline.
-    pub(crate) fn finish(&mut self) -> Vec<(bool, (Option<String>, String))> {
+    pub(crate) fn finish(&mut self) -> Vec<(bool, (Option<Timestamp>, String))> {
         let streams = [false, true].into_iter().zip(&mut self.rest);
         let left = streams.filter(|(_, rest)| !rest.bytes.is_empty());
         left.map(|(stderr, rest)| (stderr, split_timestamp(&std::mem::take(rest)))).collect()
@@ -88,40 +98,11 @@ impl Splitter {
 }
 
 /// Splits the engine's timestamp off a line.
-fn split_timestamp(line: &PartialLine) -> (Option<String>, String) {
+fn split_timestamp(line: &PartialLine) -> (Option<Timestamp>, String) {
     let text = line.text();
     match text.split_once(' ').or(Some((&text, ""))) {
-        Some((time, rest)) if time.parse::<jiff::Timestamp>().is_ok() => {
-            (Some(time.to_owned()), rest.to_owned())
-        }
+        Some((time, rest)) if let Ok(time) = time.parse() => (Some(time), rest.to_owned()),
         _ => (None, text),
-    }
-}
-
-/// The lines that a page has yet to get.
-#[derive(Debug, Default)]
-pub(crate) struct Outbox {
-    lines: VecDeque<Line>,
-    dropped: u64,
-}
-
-impl Outbox {
-    pub(crate) fn push(&mut self, line: Line) {
-        self.lines.push_back(line);
-        if self.lines.len() > MAX_BUFFERED_LINES {
-            self.lines.pop_front();
-            self.dropped += 1;
-        }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.lines.is_empty()
-    }
-
-    /// Takes the lines, and the number dropped before them.
-    pub(crate) fn take(&mut self) -> (Vec<Line>, u64) {
-        let lines = Vec::from(std::mem::take(&mut self.lines));
-        (lines, std::mem::take(&mut self.dropped))
     }
 }
 
@@ -130,26 +111,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_page_is_notified_how_much_it_missed() {
-        let (time, text) = Default::default();
-        let line = Line { time, replica: "a".into(), origin: Origin::Stdout, text };
-
-        let mut outbox = Outbox::default();
-        for _ in 0..MAX_BUFFERED_LINES + 7 {
-            outbox.push(line.clone());
-        }
-        let (lines, dropped) = outbox.take();
-        assert_eq!((lines.len(), dropped), (MAX_BUFFERED_LINES, 7));
-    }
-
-    #[test]
     fn lines_may_arrive_in_arbitrary_chunks() {
         let mut log = Splitter::default();
         assert_eq!(log.push(false, b"2026-01-31T10:00:00.000000001Z he"), []);
         assert_eq!(log.push(true, b"no time\n"), [(None, "no time".to_owned())]);
-        let time = Some("2026-01-31T10:00:00.000000001Z".to_owned());
+        let time = "2026-01-31T10:00:00.000000001Z".parse::<Timestamp>().ok();
         let whole = log.push(false, b"llo\r\n2026-01-31T10:00:00.000000001Z\nrest");
-        assert_eq!(whole, [(time.clone(), "hello".to_owned()), (time, String::new())]);
+        assert_eq!(whole, [(time, "hello".to_owned()), (time, String::new())]);
         assert_eq!(log.finish(), [(false, (None, "rest".to_owned()))]);
         assert_eq!(log.finish(), []);
         let long = log.push(false, format!("{}\n", "x".repeat(MAX_LINE_BYTES + 5)).as_bytes());

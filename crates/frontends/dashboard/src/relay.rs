@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::json;
 use smr_model::ReplicaStatus;
-use smr_wire::{ApiError, Object};
+use smr_wire::{ApiError, Code, LinesQuery, Object};
 use tokio::sync::watch;
 
 use crate::{
@@ -36,12 +36,15 @@ pub(crate) struct Relay {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) table: Table,
+    pub(crate) summarizer: crate::summary::Summarizer,
     /// Statuses by group and generated name.
     pub(crate) replicas: HashMap<String, ReplicaStatus>,
     events: VecDeque<String>,
     /// The current error of each source, and whether it has completed its initial sync.
     problems: [Option<ApiError>; 5],
     synced: [bool; 5],
+    /// Why the cluster no longer accepts the user. This ends the relay.
+    refusal: Option<ApiError>,
 }
 
 /// A source of updates.
@@ -103,25 +106,43 @@ impl Relay {
         result
     }
 
-    /// Returns the status of a replica, given its generated name.
-    pub(crate) fn replica(&self, group: &str, name: &str) -> Option<ReplicaStatus> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.replicas.get(&format!("{group}/{name}")).cloned()
+    /// Waits until `find` finds something in the state.
+    async fn wait<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
+        let mut version = self.version.subscribe();
+        loop {
+            let found = find(&self.state.lock().unwrap_or_else(PoisonError::into_inner));
+            if let Some(found) = found {
+                return found;
+            }
+            // This only fails when the relay is dropped.
+            let _ = version.changed().await;
+        }
     }
 
-    /// Waits until the replica's status satisfies `predicate`.
-    pub(crate) async fn wait(
+    /// Returns the replicas of a log in the order of their keys, once they are known and satisfy
+    /// `predicate`.
+    pub(crate) async fn wait_for_replicas(
         &self,
-        group: &str,
-        name: &str,
-        predicate: impl Fn(Option<&ReplicaStatus>) -> bool,
-    ) {
-        let mut version = self.version.subscribe();
-        while !predicate(self.replica(group, name).as_ref()) {
-            if version.changed().await.is_err() {
-                return;
-            }
-        }
+        query: &LinesQuery,
+        predicate: impl Fn(&[ReplicaStatus]) -> bool,
+    ) -> Vec<ReplicaStatus> {
+        self.wait(|state| {
+            let selected = state.replicas.values().filter(|it| query.selects(&it.key));
+            let mut statuses: Vec<_> = selected.cloned().collect();
+            statuses.sort_by(|one, other| one.key.cmp(&other.key));
+            (state.synced[Source::Replicas as usize] && predicate(&statuses)).then_some(statuses)
+        })
+        .await
+    }
+
+    /// Returns whether the cluster no longer accepts the user.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).refusal.is_some()
+    }
+
+    /// Waits until the cluster no longer accepts the user, and returns why.
+    pub(crate) async fn refused(&self) -> ApiError {
+        self.wait(|state| state.refusal.clone()).await
     }
 }
 
@@ -129,6 +150,7 @@ impl State {
     pub(crate) fn put_object(&mut self, object: &Object) -> String {
         let key = format!("{}/{}", object.key.group, object.key.name);
         self.table.put(List::Objects, &key, &json(object));
+        self.summarizer.put_object(&key, object);
         key
     }
 
@@ -155,6 +177,11 @@ impl State {
         }
     }
 
+    /// Drops all that was read for a user whom the cluster has refused since.
+    pub(crate) fn drop_refused(&mut self) {
+        *self = Self { refusal: self.refusal.take(), ..Self::default() };
+    }
+
     /// Removes an entry that was deleted from the cluster.
     pub(crate) fn remove(&mut self, list: List, key: &str) {
         if list == List::Objects {
@@ -166,6 +193,14 @@ impl State {
         self.table.remove(list, key);
     }
 
+    /// Updates the summary. That reads all lists, so it is done only when a page is about to get it.
+    fn summarize(&mut self) {
+        if self.synced.iter().all(|done| *done) {
+            let is_current = self.problems.iter().all(Option::is_none);
+            self.summarizer.refresh(&mut self.table, &self.replicas, is_current);
+        }
+    }
+
     /// Records a source's error, and whether it has completed its initial sync.
     pub(crate) fn set_source_status(
         &mut self,
@@ -173,6 +208,10 @@ impl State {
         problem: Option<ApiError>,
         synced: bool,
     ) {
+        if problem.as_ref().is_some_and(|it| it.code == Code::Unauthenticated) {
+            self.refusal.clone_from(&problem);
+        }
+
         self.problems[source as usize] = problem;
         self.synced[source as usize] |= synced;
         let synced = self.synced.iter().all(|done| *done);
@@ -207,7 +246,8 @@ impl Page {
 
     /// Returns a message with the unsent changes, if there are any.
     pub(crate) fn take_changes(&mut self) -> Option<String> {
-        let state = self.relay.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.relay.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.summarize();
         let changes = state.table.since(self.seen);
         drop(state);
         self.seen = Some(changes.version);

@@ -153,6 +153,7 @@ impl Dashboard {
             .route(guard::STREAM_PATH, get(stream))
             .route("/-/api/{context}/{*path}", any(api).layer(idempotency_layer.clone()))
             .route("/-/exec/{context}/{group}/{replica}", post(exec).layer(idempotency_layer))
+            .route("/-/last-lines/{context}/{group}/{name}/{index}", get(last_lines))
             .route("/-/assets/{*path}", get(asset))
             .fallback(get(page))
             .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
@@ -180,7 +181,8 @@ impl Dashboard {
     ) -> Result<(ClusterSession, Arc<Relay>), ApiError> {
         let key = principal.relay_key(context);
         let mut open = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = open.get(&key) {
+        // A refused relay has ended, and the context may have a new certificate by now.
+        if let Some(known) = open.get(&key).filter(|(_, relay)| !relay.is_refused()) {
             return Ok(known.clone());
         }
         let opened = self.access.open(principal, context)?;
@@ -428,6 +430,16 @@ async fn exec(
     }
     let captured = String::from_utf8_lossy(&captured);
     Ok(json_response(&json!({"output": captured, "exit": exit, "cut": truncated})))
+}
+
+async fn last_lines(
+    State(dashboard): State<Arc<Dashboard>>,
+    SignedIn(principal): SignedIn,
+    Path((context, group, name, index)): Path<(String, String, String, u32)>,
+) -> Result<Response, ErrorResponse> {
+    let relay = dashboard.relay(&principal, &context)?;
+    let replica = smr_model::ReplicaKey::new(group, name, index);
+    Ok(json_response(&json!(crate::last_lines::read(relay.cluster(), &replica).await?)))
 }
 
 async fn asset(Path(path): Path<String>, headers: HeaderMap) -> Response {

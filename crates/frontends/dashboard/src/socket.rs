@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::{
     access::Principal,
     log_feed::{Batch, LogFeed, LogRequest},
+    logs::Line,
     relay::Relay,
     server::Dashboard,
 };
@@ -47,7 +48,13 @@ struct PageMessage {
 pub(crate) async fn serve(mut socket: WebSocket, dashboard: Arc<Dashboard>) {
     let error = match handshake(&mut socket, &dashboard).await {
         Ok(Some(AuthenticatedPage { hello, authorization, principal: guest, relay })) => {
-            let ended = dashboard.access().session_ended(&guest, &authorization);
+            let access = dashboard.access();
+            let ended = async {
+                tokio::select! {
+                    error = access.session_ended(&guest, &authorization) => error,
+                    refusal = relay.refused() => access.explain_refusal(refusal, &authorization),
+                }
+            };
             let _ = send_updates(socket, &hello, &relay, ended).await;
             return;
         }
@@ -136,9 +143,8 @@ async fn next_log_batch(logs: Option<&(u64, LogFeed)>) -> Batch {
 }
 
 fn log_message(id: u64, batch: &Batch) -> String {
-    let lines = batch.lines.iter();
-    let lines: Vec<_> =
-        lines.map(|it| json!([it.time, &*it.replica, it.origin as u8, it.text])).collect();
-    json!({"logs": {"id": id, "lines": lines, "dropped": batch.dropped, "done": batch.done}})
+    let row = |it: &Line| json!([it.time, it.source, it.origin as u8, it.text]);
+    let lines: Vec<_> = batch.lines.iter().map(row).collect();
+    json!({"logs": {"id": id, "lines": lines, "cursor": batch.cursor, "done": batch.done}})
         .to_string()
 }

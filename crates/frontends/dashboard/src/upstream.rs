@@ -35,13 +35,14 @@ pub(crate) fn start(cluster: Arc<dyn Cluster>, epoch: String) -> Arc<Relay> {
     relay
 }
 
-/// Follows the cluster whenever pages are open. Returns when the relay is dropped.
+/// Follows the cluster whenever pages are open. Returns when the relay is dropped, or its user refused.
 async fn run(relay: Weak<Relay>, mut pages: watch::Receiver<usize>) {
     let (mut revision, mut from) = (None, None);
     while pages.wait_for(|pages| *pages > 0).await.is_ok() {
         let Some(relay) = relay.upgrade() else { return };
         tokio::select! {
             () = wait_until_idle(&mut pages) => {}
+            _ = relay.refused() => return relay.update(crate::relay::State::drop_refused),
             ((), (), (), ()) = async {
                 tokio::join!(
                     polled::follow(&relay),

@@ -1,123 +1,211 @@
 // The logs of all replicas of a workload or a project, merged in timestamp order.
 
 import { h } from "../dom.js";
-import { LogView } from "../log.js";
+import { LogReader, MAX_SOURCES } from "../log_reader.js";
 import { fullName, shortName } from "../model.js";
 import { button, check, choose, find, select } from "../parts.js";
-import { changed, readLogs } from "../store.js";
+import { prose } from "../prose.js";
+import { atNode, session } from "../session.js";
+import { changed, stream } from "../store.js";
 import { allJobs } from "./jobs.js";
 
-/** Total number of lines loaded initially. */
-const FIRST = 2000;
-/** Maximum number of replicas whose logs are read at once. */
-const MOST = 50;
+/**
+ * @typedef {object} LogSource
+ * @property {string} name
+ * @property {string} group
+ * @property {Api.ReplicaStatus[]} replicas
+ * @property {[string, number]} [run] the job and number of a run
+ * @property {number} tail the total number of lines to begin with
+ */
 
-/** @type {LogView | null} */
-let view = null;
-let reads = 0;
-let asked = "";
-let shown = "";
-let searched = false;
-let done = false;
+const WORKLOAD_TAIL = 2000;
+
+/** @type {Record<string, [title: string, seconds: number]>} */
+const PERIODS = {
+  "": ["latest lines", 0],
+  "5m": ["5 min", 300],
+  "15m": ["15 min", 900],
+  "1h": ["1 h", 3600],
+  "24h": ["24 h", 86_400],
+};
+
+/** @type {LogReader | null} */
+let reader = null;
+/** The element that shows the lines. @type {HTMLElement | null} */
+let element = null;
+/** The text for which all retained logs are searched, if any. */
+let searched = "";
 
 /** @param {import("../address.js").Address} address @param {import("../model.js").Workload} work */
-export const logs = ({ query }, work) =>
-  logPanel(query, { name: `${work.shown.group}-${work.shown.name}`, group: work.group, replicas: work.replicas, run: chosenRun(query, work), tail: FIRST });
+export const logs = ({ query }, work) => logPanel(query, {
+  name: `${work.shown.group}-${work.shown.name}`,
+  group: work.group,
+  replicas: work.replicas,
+  run: chosenRun(query, work),
+  tail: WORKLOAD_TAIL,
+});
+
+/** @param {Record<string, string>} query @param {LogSource} source */
+export function logPanel(query, source) {
+  const { find: text = "", only, wrap, times = "1" } = query;
+  // A result answers only the text that was searched for.
+  if (text !== searched) searched = "";
+
+  const current = element && update(element, query, source);
+  current?.view.search(text, only === "1");
+
+  const isSingle = source.replicas.length < 2 || Boolean(chosenReplica(query, source));
+  const looks = [wrap === "1" && "wrap", times !== "1" && "timeless", isSingle && "single"];
+  // Without a key, a row that appears above would take over this element.
+  return h(
+    "div",
+    { key: "logs", class: "logs" },
+    filters(query, source, current),
+    searched && current && searchStatus(current),
+    h("div", {
+      "key": "log",
+      "class": ["log", ...looks.filter(Boolean)].join(" "),
+      "role": "log",
+      "aria-label": "Log lines",
+      "aria-live": "off",
+      "tabindex": "0",
+      mount,
+    }),
+    h("div", { key: "foot", class: "foot", role: "status" }, current && footer(current.view)),
+  );
+}
+
+/** @param {HTMLElement} place */
+function mount(place) {
+  const page = location.pathname;
+  element = place;
+  changed();
+
+  return () => {
+    element = null;
+    reader?.pause();
+    // The page also gives way while it resynchronizes, or while a restarted `smrctl dashboard`
+    // awaits its new link. The log then continues.
+    const isDismissed = stream.refused && (atNode || stream.refused.code === "forbidden");
+    if (location.pathname === page && !isDismissed) return;
+    reader = null;
+    searched = "";
+  };
+}
+
+/** @param {Record<string, string>} query @param {LogSource} source */
+const chosenReplica = ({ r }, { replicas }) => replicas.find((it) => fullName(it) === r);
 
 /**
- * @typedef {{name: string, group: string, replicas: Api.ReplicaStatus[], run?: [string, number], tail: number}} LogSource
- * @param {Record<string, string>} query @param {LogSource} source
+ * Returns the reader of the selected log, which is a new one if the selection has changed.
+ * @param {HTMLElement} place
+ * @param {Record<string, string>} query
+ * @param {LogSource} source
  */
-export function logPanel(query, source) {
-  const { find: text = "", only = "", since = "", r = "", wrap = "", times = "1" } = query;
-  const names = source.replicas.map(fullName);
-  const chosen = names.includes(r) ? [r] : names.slice(0, MOST);
-  const { run } = source;
-  const now = view;
-  if (now) {
-    const wanted = JSON.stringify([source.name, chosen, since, run]);
-    if (wanted !== asked) {
-      asked = wanted;
-      read(now, source, chosen, since);
-    }
-    const filter = JSON.stringify([text, only]);
-    if (filter !== shown) {
-      shown = filter;
-      now.search(text, only === "1");
-    }
+function update(place, query, source) {
+  const { r = "", since = "" } = query;
+  const { name, replicas, run, tail } = source;
+  const chosen = chosenReplica(query, source);
+  const shown = chosen ? [chosen] : replicas.slice(0, MAX_SOURCES);
+
+  const key = JSON.stringify([session.context, session.user, name, r, since, run, searched]);
+  if (reader?.key !== key) {
+    const seconds = PERIODS[since]?.[1];
+    const start = seconds
+      ? { since: Math.floor(Date.now() / 1000) - seconds }
+      : { tail: Math.ceil(tail / Math.max(1, shown.length)) };
+    const range = searched ? { find: searched } : start;
+    reader?.pause();
+    reader = new LogReader(key, { ...range, run, follow: !searched });
   }
-  const search = () => now && read(now, source, chosen, "", text);
-  const save = () => {
-    const anchor = document.createElement("a");
-    anchor.href = URL.createObjectURL(new Blob([now?.text ?? ""], { type: "text/plain" }));
-    anchor.download = `${source.name}.log`;
-    anchor.click();
-    URL.revokeObjectURL(anchor.href);
-  };
-  /** @type {[string, string][]} */
-  const replicas = [["", names.length > MOST ? `first ${MOST}` : names.length > 1 ? `all ${names.length}` : names[0] ?? "none"], ...source.replicas.map((status) => /** @type {[string, string]} */ ([fullName(status), shortName(status)]))];
-  // Without a key, a row that appears above would take over this element, and the log would lose its position and notes.
-  return h("div", { key: "logs", class: "logs" },
-    h("div", { class: "filters" },
-      run && h("strong", null, `Run ${run[1]}`, run[0] !== "-" && ` of ${run[0]}`),
-      find(text, "Search logs"),
-      text && h("span", { class: "dim", role: "status" }, `${now?.found ?? 0} found`),
-      check("Only matches", "only", only === "1"),
-      names.length > 1 && select("Replica", "r", r, replicas),
-      select("Since", "since", since, [["", "latest lines"], ["5m", "5 min"], ["15m", "15 min"], ["1h", "1 h"], ["24h", "24 h"]]),
-      h("label", { class: "check" }, h("input", { type: "checkbox", checked: times === "1", onchange: (/** @type {any} */ event) => choose({ times: event.target.checked ? "1" : "0" }) }), "Timestamps"),
-      check("Wrap", "wrap", wrap === "1"),
-      button("Download", save),
-      text && !searched && button("Search further back", search)),
-    searched && h("p", { class: "notice" }, done ? "Search complete. " : "Searching all retained logs... ", button("Back to live logs", () => { asked = ""; searched = false; changed(); })),
-    h("div", { key: "log", class: `log ${wrap === "1" ? "wrap" : ""} ${times === "1" ? "" : "timeless"} ${chosen.length > 1 ? "" : "single"}`, role: "log", "aria-label": "Log lines", "aria-live": "off", tabindex: "0", mount: (/** @type {HTMLElement} */ place) => {
-      view = new LogView(place, changed);
-      asked = shown = "";
-      changed();
-      return () => {
-        view = null;
-        readLogs(null);
-      };
-    } }),
-    h("div", { class: "foot", role: "status" },
-      now && now.dropped > 0 && `${now.dropped} lines were dropped because they arrived too quickly. `,
-      now && !now.follows && button(now.unseen ? `${now.unseen} new lines: follow` : "Jump to end", () => { now.toEnd(); }),
-      now && now.lines.length === 0 && "No log output yet."));
+  if (reader.view.place !== place) reader.view.attach(place);
+
+  // A service stands for its future replicas too, so a scale does not interrupt its log.
+  const isWhole = !chosen && shown.length === replicas.length;
+  const parts = shown.map(({ key: it }) => [it.group, it.name, ...isWhole ? [] : [it.index]]);
+  const paths = parts.map((it) => it.join("/"));
+  // The log of a chosen replica stays its own after the replica has been removed.
+  reader.read(r && !chosen && reader.request.of.length > 0 ? reader.request.of : paths);
+  return reader;
 }
 
 /**
- * Returns the job and number of the run to show. A scheduled workload has no log but that of its runs.
- * @param {Record<string, string>} query @param {import("../model.js").Workload} work @returns {[string, number] | undefined}
+ * @param {Record<string, string>} query
+ * @param {LogSource} source
+ * @param {LogReader | null} current
+ */
+function filters(query, { name, replicas, run }, current) {
+  const { find: text = "", only, since = "", r = "", wrap, times = "1" } = query;
+  const all = replicas.length > MAX_SOURCES ? `first ${MAX_SOURCES}` : `all ${replicas.length}`;
+  /** @type {[string, string][]} */
+  const names = replicas.map((it) => [fullName(it), shortName(it)]);
+  /** @type {[string, string][]} */
+  const periods = Object.entries(PERIODS).map(([key, [title]]) => [key, title]);
+
+  const found = text && `${current?.view.found ?? 0} found${searched ? "" : " in these lines"}`;
+  const onchange = () => choose({ times: times === "1" ? "0" : "1" });
+  const timestamps = h("input", { type: "checkbox", checked: times === "1", onchange });
+  return h(
+    "div",
+    { class: "filters" },
+    run && h("strong", null, `Run ${run[1]}`, run[0] !== "-" && ` of ${run[0]}`),
+    find(text, "Search logs"),
+    found && h("span", { class: "dim", role: "status" }, found),
+    check("Only matches", "only", only === "1"),
+    (names.length > 1 || r) && select("Replica", "r", r, [["", all], ...names]),
+    select("Since", "since", since, periods),
+    h("label", { class: "check" }, timestamps, "Timestamps"),
+    check("Wrap", "wrap", wrap === "1"),
+    button("Download", () => download(`${name}.log`, current?.view.text ?? "")),
+    text && !searched && button("Search further back", () => search(text)),
+  );
+}
+
+/** @param {string} text nothing returns to the live log */
+function search(text) {
+  searched = text;
+  changed();
+}
+
+/** @param {LogReader} current */
+function searchStatus({ isDone, view }) {
+  const isComplete = !view.hasGap && view.outages.size === 0;
+  const result = isComplete ? "Search complete. " : "Search incomplete: lines are missing. ";
+  const back = button("Back to live logs", () => search(""));
+  return h("p", { class: "notice" }, isDone ? result : "Searching all retained logs... ", back);
+}
+
+/** @param {import("../log.js").LogView} view */
+function footer(view) {
+  const jump = view.unseen ? `${view.unseen} new lines: follow` : "Jump to end";
+  return [
+    // The line that marks an outage scrolls out of sight while other nodes write.
+    [...view.outages.values()].map((it) => h("strong", { class: "bad" }, prose(it.text), ". ")),
+    view.dropped > 0 && `Only the last ${view.lines.length} lines are shown. `,
+    !view.follows && button(jump, () => view.toEnd()),
+    view.lines.length === 0 && !searched && "No log output yet.",
+  ];
+}
+
+/** @param {string} name @param {string} text */
+function download(name, text) {
+  const anchor = document.createElement("a");
+  anchor.href = URL.createObjectURL(new Blob([text], { type: "text/plain" }));
+  anchor.download = name;
+  anchor.click();
+  URL.revokeObjectURL(anchor.href);
+}
+
+/**
+ * Returns the job and number of the run to show. A scheduled workload has only the logs of runs.
+ * @param {Record<string, string>} query
+ * @param {import("../model.js").Workload} work
+ * @returns {[string, number] | undefined}
  */
 function chosenRun({ job = "-", run }, work) {
-  const last = () => allJobs().find((it) => `${it.group}/${it.name}` === work.key && it.job === job)?.last?.number;
-  const number = parseInt(run) || (work.object?.definition.spec.schedule && last());
+  const isOwn = (/** @type {{group: string, name: string, job: string}} */ it) =>
+    `${it.group}/${it.name}` === work.key && it.job === job;
+  const isScheduled = work.object?.definition.spec.schedule;
+  const number = parseInt(run) || (isScheduled && allJobs().find(isOwn)?.last?.number);
   return number > 0 ? [job, number] : undefined;
-}
-
-/**
- * @param {LogView} now @param {LogSource} source @param {string[]} replicas @param {string} since
- * @param {string} [find] read all lines that match this pattern
- */
-function read(now, { group, run, tail }, replicas, since, find) {
-  now.clear();
-  searched = find !== undefined;
-  done = false;
-  const units = { m: 60, h: 3600 };
-  const seconds = since ? parseInt(since) * units[/** @type {"m"} */ (since.slice(-1))] : 0;
-  const wanted = {
-    id: ++reads, group, replicas, run, find, follow: !searched,
-    since: seconds ? Math.floor(Date.now() / 1000) - seconds : undefined,
-    tail: searched || seconds ? undefined : Math.ceil(tail / Math.max(1, replicas.length)),
-  };
-  // A reconnect sends the log again, and clearing the view would lose its position. Skip the lines that it has.
-  /** @type {Set<string>} */
-  let known = new Set();
-  const remember = () => (known = new Set(now.lines.map(({ time, replica }) => time + replica)));
-  readLogs(wanted, (batch) => {
-    done = batch.done;
-    const lines = batch.lines.filter((/** @type {[string, string]} */ [time, replica]) => !known.has(time + replica));
-    if (lines.length || batch.dropped) now.add(lines, batch.dropped);
-    else changed();
-  }, remember);
 }

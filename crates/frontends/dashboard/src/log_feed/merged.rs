@@ -1,110 +1,95 @@
 //! The output of replicas as the cluster merges it, and notes on why they do not run.
 
-use futures_util::{StreamExt as _, TryStreamExt as _, future::join_all, stream::FuturesUnordered};
+use futures_util::TryStreamExt as _;
 use jiff::Timestamp;
-use smr_model::ReasonCode;
-use smr_wire::{ApiError, LineKind, LinesQuery, LogCursor, LogScope};
+use smr_model::{ReasonCode, ReplicaState, ReplicaStatus};
+use smr_wire::ApiError;
 
-use super::{Feed, RETRY_DELAY, may_be_running, run_id};
-use crate::logs::{Line, Origin, line_text};
+use super::{BATCH_DELAY, Feed, Outbox, RETRY_DELAY};
+use crate::logs::Origin;
 
 pub(super) async fn read(feed: &Feed) {
-    let notes = feed.request.replicas.iter().map(|name| note_states(feed, name));
-    tokio::join!(follow(feed), join_all(notes));
+    if feed.first.follow {
+        tokio::join!(follow(feed), note_states(feed));
+    } else if let Err(error) = copy(feed).await {
+        feed.report_outage(&error);
+    }
 }
 
+/// Never returns.
 async fn follow(feed: &Feed) {
-    let (request, names) = (&feed.request, &feed.request.replicas);
-    let statuses = names.iter().filter_map(|name| feed.status(name));
-    let first = LinesQuery {
-        of: statuses.map(|it| LinesQuery::path(&it.key)).collect::<Vec<_>>().join(","),
-        containers: if feed.looks_back() { LogScope::All } else { LogScope::Current },
-        follow: request.follow,
-        tail: request.tail,
-        since: request.since.and_then(|it| Timestamp::from_second(it).ok()),
-        find: feed.filter.clone(),
-        context: true,
-        resumable: true,
-        ..LinesQuery::default()
-    };
-    let mut cursor = LogCursor::default();
-    let mut last_error = None;
-
-    while names.iter().any(|name| feed.status(name).is_some()) {
-        // The stream ends when no replica is active, but one may be started again.
-        let restart = |name| {
-            let run = run_id(feed.status(name).as_ref());
-            feed.wait(name, move |it| {
-                it.is_some_and(|it| !it.state.is_inactive()) || run_id(it) != run
-            })
-        };
-        let mut restarts: FuturesUnordered<_> =
-            names.iter().map(String::as_str).map(restart).collect();
-
-        let error = copy(feed, &first, &mut cursor).await.err().map(|it| it.message);
-        if let Some(text) = error.clone().filter(|_| error != last_error) {
-            feed.note("", text);
+    loop {
+        let before = runs(&feed.relay.wait_for_replicas(&feed.first, |_| true).await);
+        let result = copy(feed).await;
+        if let Err(error) = &result {
+            feed.report_outage(error);
         }
-        if !request.follow {
-            return;
-        }
-
         tokio::time::sleep(RETRY_DELAY).await;
-        if error.is_none() {
-            restarts.next().await;
+
+        // The stream ends when no replica is active, but one may be started again.
+        if result.is_ok() {
+            let has_news = |all: &[ReplicaStatus]| {
+                all.iter().any(|it| !it.state.is_inactive()) || runs(all) != before
+            };
+            feed.relay.wait_for_replicas(&feed.first, has_news).await;
         }
-        last_error = error;
     }
 }
 
 /// Sends the lines of one stream that the page does not have yet.
-async fn copy(feed: &Feed, first: &LinesQuery, cursor: &mut LogCursor) -> Result<(), ApiError> {
-    let mut lines = feed.relay.cluster().lines(&cursor.resume(first)).await?;
+async fn copy(feed: &Feed) -> Result<(), ApiError> {
+    let query = feed.lock().cursor.lines.resume(&feed.first);
+    let mut lines = feed.relay.cluster().lines(&query).await?;
 
     while let Some(line) = lines.try_next().await? {
-        if !cursor.accept(&line) {
-            continue;
-        }
-
-        let text = line_text(&line.text);
-        let origin = match line.kind {
-            LineKind::Stdout => Origin::Stdout,
-            LineKind::Stderr => Origin::Stderr,
-            LineKind::End => Origin::Note,
-            LineKind::Gap => {
-                feed.note("", format!("lines of node `{}` are missing: {text}", line.node));
-                continue;
-            }
-            LineKind::Live => continue,
-        };
-        let (time, replica) = (format!("{:.9}", line.time), line.replica.generated_name().into());
-        feed.send(Line { time, replica, origin, text });
+        feed.send(&line).await;
     }
     Ok(())
 }
 
-/// Sends the reasons for which a replica does not run. How a container has ended is part of the log.
-async fn note_states(feed: &Feed, name: &str) {
-    if feed.status(name).is_none() {
-        return feed.note(name, "replica not found".to_owned());
-    }
-    if !feed.request.follow {
-        return;
-    }
+/// Returns what identifies the present run of each container.
+fn runs(statuses: &[ReplicaStatus]) -> Vec<(Option<Timestamp>, String)> {
+    statuses.iter().map(|it| (it.started_at, it.container_id.clone())).collect()
+}
 
-    let mut last_note = String::new();
-    while let Some(status) = feed.status(name) {
-        if let Some(reason) = &status.reason
-            && !matches!(reason.code, ReasonCode::Exited | ReasonCode::Completed)
-            && !may_be_running(&status)
-        {
-            let note = format!("{}: {}", status.state, reason.message);
-            if note != last_note {
-                feed.note(name, note.clone());
-                last_note = note;
-            }
-        }
-        feed.wait(name, |it| it != Some(&status)).await;
+/// Sends the reasons for which replicas do not run. How a container has ended is part of the log.
+/// Never returns.
+async fn note_states(feed: &Feed) {
+    let mut known: Option<Vec<ReplicaStatus>> = None;
+    loop {
+        let has_changed = |all: &[ReplicaStatus]| known.as_deref() != Some(all);
+        let statuses = feed.relay.wait_for_replicas(&feed.first, has_changed).await;
+        feed.write(|outbox| outbox.note_changes(&statuses));
+
+        known = Some(statuses);
+        tokio::time::sleep(BATCH_DELAY).await;
     }
-    feed.note(name, "removed".to_owned());
+}
+
+impl Outbox {
+    fn note_changes(&mut self, statuses: &[ReplicaStatus]) {
+        let mut former = std::mem::take(&mut self.cursor.reasons);
+        for status in statuses {
+            let name = status.key.generated_name();
+            let mut noted = former.remove(&name).unwrap_or_default();
+            if let Some(reason) = why_not_running(status).filter(|it| *it != noted) {
+                self.note(&name, Origin::Note, &reason);
+                noted = reason;
+            }
+            self.cursor.reasons.insert(name, noted);
+        }
+
+        for name in former.keys() {
+            self.note(name, Origin::Note, "removed");
+        }
+    }
+}
+
+fn why_not_running(status: &ReplicaStatus) -> Option<String> {
+    use ReplicaState::{ReadinessCheck, ReadinessReady, Running, Start};
+
+    let reason = status.reason.as_ref()?;
+    let may_be_running = matches!(status.state, Start | ReadinessCheck | ReadinessReady | Running);
+    let is_in_log = matches!(reason.code, ReasonCode::Exited | ReasonCode::Completed);
+    (!may_be_running && !is_in_log).then(|| format!("{}: {}", status.state, reason.message))
 }

@@ -310,7 +310,7 @@ async fn told(cluster: Played) {
     assert_eq!((replicas(&later), &later.last().unwrap()[2]["restarts"]), (1, &json!(1)));
 
     // Logs of two replicas, in timestamp order.
-    let wanted = json!({"logs": {"id": 7, "group": "shop", "replicas": ["shop-web-1", "shop-web-2"], "follow": false}});
+    let wanted = json!({"logs": {"id": 7, "of": ["shop/web/1", "shop/web/2"], "follow": false}});
     socket.send(Message::text(wanted.to_string())).await.unwrap();
     let (mut lines, mut done) = (Vec::new(), false);
     while !done {
@@ -325,8 +325,7 @@ async fn told(cluster: Played) {
     assert!(lines.is_sorted_by_key(|line| line[0].as_str().unwrap().to_owned()));
 
     // A log that never ends shows its lines at once.
-    let wanted =
-        json!({"logs": {"id": 8, "group": "shop", "replicas": ["shop-web-1"], "follow": true}});
+    let wanted = json!({"logs": {"id": 8, "of": ["shop/web/1"], "follow": true}});
     socket.send(Message::text(wanted.to_string())).await.unwrap();
     let found = socket.any(async |it| it.unwrap().to_string().contains("out of memory"));
     assert_eq!(tokio::time::timeout(Duration::from_secs(60), found).await, Ok(true));
