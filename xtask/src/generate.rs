@@ -74,6 +74,13 @@ pub(crate) const GENERATED: &[Generated] = &[
         writer: Writer::Test,
     },
     Generated {
+        what: "the dashboard's bundle of CodeMirror, with its licences",
+        file: "crates/frontends/dashboard/assets/vendor/codemirror.js",
+        package: "smr-dashboard",
+        test: "the_bundled_editor_is_up_to_date",
+        writer: Writer::Test,
+    },
+    Generated {
         what: "differences from Docker",
         file: "docs/reference/docker.md",
         package: "smr-integration",

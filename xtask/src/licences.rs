@@ -68,7 +68,10 @@ pub(crate) fn third_party(packages: &[Package]) -> Result<String> {
     for (text, titles) in &texts {
         write_text(&mut all, &titles.join("\n"), text);
     }
-    write_text(&mut all, "uPlot (MIT)", &fs::read_to_string(root().join(ADDED).join("uPlot.txt"))?);
+    for library in ["CodeMirror", "uPlot"] {
+        let text = fs::read_to_string(root().join(ADDED).join(format!("{library}.txt")))?;
+        write_text(&mut all, &format!("{library} (MIT)"), &text);
+    }
     for file in C_LIBRARY {
         let text = fs::read_to_string(file).with_context(|| {
             format!("the licence of the C library is read from `{file}`, which Debian has")

@@ -8,7 +8,8 @@ import { defineConfig, globalIgnores } from "eslint/config";
 import globals from "globals";
 
 const exempt = [
-  // A library, kept as it was released.
+  // Libraries, as they were released or bundled.
+  "assets/vendor/codemirror.js",
   "assets/vendor/uPlot.js",
 
   // Files that are not checked yet. Remove a file from this list when you rewrite it, and add none.
@@ -27,10 +28,8 @@ const exempt = [
   "assets/pages/events.js",
   "assets/pages/gitops.js",
   "assets/pages/jobs.js",
-  "assets/pages/logs.js",
   "assets/pages/network.js",
   "assets/pages/nodes.js",
-  "assets/pages/object.js",
   "assets/pages/objects.js",
   "assets/pages/routes.js",
   "assets/pages/settings.js",

@@ -24,8 +24,9 @@ let leads = false;
 /** @param {(...parts: string[]) => void} open */
 export function listen(open) {
   document.addEventListener("keydown", (event) => {
-    const target = /** @type {HTMLElement} */ (event.target);
-    const types = target.closest("input, textarea, select");
+    // The editor is in a shadow root, which hides it from `event.target`.
+    const target = /** @type {HTMLElement} */ (event.composedPath()[0]);
+    const types = target.closest("input, textarea, select, [contenteditable]");
     if (event.ctrlKey || event.metaKey || event.altKey || document.querySelector("dialog[open]")) return;
     if (event.key === "Escape" && types) return target.blur();
     if (event.key === "Escape" && closeMenu()) return;

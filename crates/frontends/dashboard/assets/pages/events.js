@@ -36,13 +36,20 @@ export function isOf(event, group, name) {
   return about.kind === "containers" && about.group === group && about.name === name;
 }
 
+/** Events about the cluster itself, such as its certificates, have the kind `custom` but no object. @param {string} kind @param {string} group @param {string} name */
+function aboutLink(kind, group, name) {
+  if (kind !== "custom") return objectLink(kind, group, name);
+  if (group === "node") return h("a", { href: to("nodes", name) }, name);
+  return [h("span", { class: "dim" }, `${group}/`), h("span", { class: "whole" }, name)];
+}
+
 /** @param {Api.Event} event */
 export function eventLine(event) {
   const { kind, group, name, replica } = subject(event);
   const level = isTrouble(event.type) ? "bad" : GOOD.includes(event.type) ? "good" : "busy";
   return h("div", { key: `${event.revision} ${event.type} ${event.object.name}`, class: "event" },
     ago(event.time), pill(level, event.type),
-    h("span", { class: "about" }, kind === "custom" && group === "node" ? h("a", { href: to("nodes", name) }, name) : objectLink(kind, group, name), replica && replica !== name && [" ", h("span", { class: "dim whole" }, replica)]),
+    h("span", { class: "about" }, aboutLink(kind, group, name), replica && replica !== name && [" ", h("span", { class: "dim whole" }, replica)]),
     h("span", { class: "message" }, prose(event.message) || h("span", { class: "dim" }, event.node && `on ${event.node}`)));
 }
 

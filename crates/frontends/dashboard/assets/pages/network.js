@@ -34,7 +34,7 @@ function trace(host) {
   };
   return [
     h("h2", null, "Packet trace"),
-    h("form", { class: "filters", onsubmit: submit }, h("input", { name: "host", class: "find", "data-find": true, "aria-label": "Name, node or address", placeholder: "Name, node or address, such as web.shop.private", mount: (/** @type {any} */ input) => { input.value = host; } }), h("button", { type: "submit" }, "Trace")),
+    h("form", { class: "filters", onsubmit: submit }, h("input", { name: "host", class: "find", "data-find": true, "aria-label": "Name, node or address", placeholder: "Name, node or address, such as web.shop", mount: (/** @type {any} */ input) => { input.value = host; } }), h("button", { type: "submit" }, "Trace")),
     host && answered(ask(`network/trace/${encodeURIComponent(host)}`), (/** @type {Api.NetworkTrace} */ data) =>
       h("ol", { class: "steps" }, data.steps.map((step, at) => h("li", { key: String(at) }, pill(step.ok ? "good" : "bad", step.what), " ", prose(step.detail))))),
   ];

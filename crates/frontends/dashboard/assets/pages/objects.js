@@ -1,18 +1,18 @@
 // Every object of every kind.
 
 import { h } from "../dom.js";
+import { editor } from "../editor.js";
 import { matches } from "../model.js";
-import { answered, find, link, nameOf, nothing, objectLink, select, table, to } from "../parts.js";
+import { answered, choose, find, link, nameOf, nothing, objectLink, select, table, to } from "../parts.js";
 import { may } from "../session.js";
 import { ask, versions } from "../store.js";
-import { editor } from "./object.js";
 
 const EXAMPLE = "kind: containers\nmeta: {group: demo, name: web}\nspec:\n  image: nginx\n  ports: [{container: '80', host: '8080'}]\n";
 
 /** @param {import("../address.js").Address} address */
 export function objects({ query }) {
   const { find: text = "", kind = "", group = "" } = query;
-  if (query.new && may("change")) return [h("h1", null, "New objects"), editor("new", EXAMPLE, () => link(to("objects"), "Cancel"))];
+  if (query.new && may("change")) return [h("h1", null, "New objects"), editor("", EXAMPLE, () => choose({ new: "" }))];
   // Every apply and delete produces an event, which triggers a refetch.
   const answer = ask("objects?names=true", versions.events);
   return [

@@ -26,3 +26,12 @@ fn javascript_module_tests_pass() {
     let output = Command::new("node").args(["--test", "tests/*.js"]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
 }
+
+#[test]
+fn the_bundled_editor_is_up_to_date() {
+    if crate::npm_tool("esbuild").is_none() {
+        return;
+    }
+    let output = Command::new("node").arg("bundle/build.js").output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
