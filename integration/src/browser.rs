@@ -35,6 +35,10 @@ pub const ESCAPE: &str = "\u{e00c}";
 pub const BACKSPACE: &str = "\u{e003}";
 /// The up arrow key.
 pub const UP: &str = "\u{e013}";
+/// The down arrow key.
+pub const DOWN: &str = "\u{e015}";
+/// The End key.
+pub const END: &str = "\u{e010}";
 /// The Tab key.
 pub const TAB: &str = "\u{e004}";
 

@@ -17,12 +17,13 @@ use crate::{cache::cached_build, packages::extract_programs};
 const SUITE: &str = "bookworm";
 
 /// Each package, with the path of its program.
-const SERVERS: [(&str, &str); 8] = [
+const SERVERS: [(&str, &str); 9] = [
     ("docker-registry", "usr/bin/docker-registry"),
     ("etcd-server", "usr/bin/etcd"),
     ("haproxy", "usr/sbin/haproxy"),
     ("iperf3", "usr/bin/iperf3"),
     ("lighttpd", "usr/sbin/lighttpd"),
+    ("nginx", "usr/sbin/nginx"),
     ("openssh-server", "usr/sbin/sshd"),
     ("systemd-container", "usr/bin/systemd-nspawn"),
     ("unbound", "usr/sbin/unbound"),

@@ -328,11 +328,8 @@ fn everything_is_done_by_keyboard_alone() {
     browser.press(&[ENTER]).unwrap();
     browser.tab_to("main button", "Edit").unwrap();
     browser.press(&[ENTER]).unwrap();
-    browser.tab_to("textarea", "").unwrap();
-    // Move the cursor to the end of that line by script; it would take many arrow keys.
-    let place = "(() => { const it = document.activeElement, at = it.value.indexOf('replicas: 2') + 11; \
-             it.setSelectionRange(at, at); return at > 11; })()";
-    browser.wait("the definition", place).unwrap();
+    browser.tab_to(".code", "").unwrap();
+    crate::dashboard_editor::go_to_end_of(&browser, "replicas: 2");
     browser.press(&[BACKSPACE, "1"]).unwrap();
     browser.tab_to("main button:enabled", "Apply").unwrap();
     browser.press(&[ENTER]).unwrap();
