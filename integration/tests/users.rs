@@ -57,7 +57,8 @@ fn users_are_listed_warned_renewed_and_removed() {
     assert_eq!(listed(node, &["user", "ls"], "items", "name"), ["ann", "ci", "kim"]);
     assert_eq!(expiring_users(node), ["user/kim"]);
 
-    assert_eq!(code(node, "kim", "user renew kim"), 0);
+    import(node, "next-kim", &node.ok(&["--context", "kim", "user", "renew", "kim"]).unwrap());
+    assert_eq!(code(node, "next-kim", "user create ci --role viewer"), 1);
     assert_eq!(expiring_users(node).len(), 0);
 
     // Only an administrator extends a limited certificate.

@@ -185,7 +185,7 @@ impl ClusterAdmin<'_> {
     ///
     /// # Errors
     /// [`ClusterError::Pki`] for a name or role that is invalid for users;
-    /// [`ClusterError::NoAuthorities`].
+    /// [`ClusterError::HigherRole`]; [`ClusterError::NoAuthorities`].
     pub async fn issue_user(
         self,
         name: &str,
@@ -201,6 +201,7 @@ impl ClusterAdmin<'_> {
         let subject = Subject::user(name, role)?;
         self.control
             .update("cluster CA", async |tx| {
+                self.refuse_lower_role(name, role, now)?;
                 let set = self.authorities_in(tx)?;
                 let credentials = set.issue(&subject, lifetime, now)?;
                 let record = CertificateRecord::from_identity(
@@ -219,6 +220,23 @@ impl ClusterAdmin<'_> {
                 Ok(credentials)
             })
             .await
+    }
+
+    /// The role is in the certificate, so a new one takes nothing away. Revoking the others instead would let a
+    /// mistyped name lock somebody out.
+    fn refuse_lower_role(self, name: &str, role: Role, now: Timestamp) -> Result<(), Error> {
+        for record in self.certificate_records()? {
+            let is_held = record.name == name && record.is_users() && record.not_after >= now;
+            if is_held
+                && !role.covers(record.role)
+                && !self.control.has_row(&REVOKED.key(&record.serial))?
+            {
+                return Err(
+                    ClusterError::HigherRole { name: record.name, role: record.role }.into()
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Like [`ClusterAdmin::issue_user`], with the control API's request and response types. `lifetime`

@@ -38,19 +38,6 @@ async fn create(settings: &Settings, args: &NewUserArgs) -> Outcome {
     }
     let own_url = client.responding_url().await;
     let context = issue(&client, args, api.as_deref().unwrap_or(own_url), lifetime(args)).await?;
-
-    // A second certificate looks like a change of the role, but ends none.
-    let certificates = client.certificates().await.map(|it| it.items).unwrap_or_default();
-    let role = Role::from(args.role).to_string();
-    let users = UserList::new(&certificates, Timestamp::now()).items;
-    for other in users.iter().filter(|it| it.name == args.name && it.role != role) {
-        settings.printer.note(format_args!(
-            "warning: `{}` also keeps the role {}; `smrctl cert revoke {}` ends that",
-            other.name,
-            other.role,
-            other.serials.join("`, `smrctl cert revoke ")
-        ));
-    }
     hand_over(settings, args, &context)
 }
 
@@ -89,8 +76,10 @@ async fn renew(settings: &Settings, args: UserRenewArgs) -> Outcome {
     // The administrators of machines all share a name, which a user may have too.
     let is_own = |name: &str| name == own.name && issuing_node(&own.serial).is_none();
     let has_options = args.api.is_some() || args.days.is_some();
+    // `user renew NAME > FILE` must get a context, whoever runs it.
+    let exports = args.name.is_some() && !settings.printer.is_terminal();
     let Some(name) = args.name.filter(|name| has_options || !is_own(name)) else {
-        return renew_own(settings).await;
+        return renew_own(settings, exports).await;
     };
 
     let certificates = settings.client()?.certificates().await?.items;
@@ -102,8 +91,8 @@ async fn renew(settings: &Settings, args: UserRenewArgs) -> Outcome {
         .await
 }
 
-/// Replaces the certificate in the current context.
-async fn renew_own(settings: &Settings) -> Outcome {
+/// Replaces the certificate in the current context, and prints that if it `exports`.
+async fn renew_own(settings: &Settings, exports: bool) -> Outcome {
     let (previous, client) = (settings.context()?, settings.client()?);
     let created = match client.renew_user().await {
         Ok(created) => created,
@@ -120,7 +109,10 @@ async fn renew_own(settings: &Settings) -> Outcome {
     if docker_copy.exists() {
         env::write_certificates(&context, &docker_copy)?;
     }
-    settings.printer.line(format_args!("context renewed: {}, until {until:.0}", context.name()))?;
+    settings.printer.note(format_args!("context renewed: {}, until {until:.0}", context.name()));
+    if exports {
+        settings.printer.line(context.export()?)?;
+    }
     Ok(DONE)
 }
 

@@ -93,6 +93,14 @@ pub enum ClusterError {
         /// As given.
         name: String,
     },
+    /// A new certificate would look like a lower role, while the earlier one stays valid.
+    #[error("`{name}` has the role {role}, which a certificate with a lower role would not end")]
+    HigherRole {
+        /// The user.
+        name: String,
+        /// The role of a certificate that is still valid.
+        role: smr_model::Role,
+    },
     /// A user may not renew the certificate that the request came with.
     #[error("the certificate of `{name}` cannot renew itself, because {why}")]
     NotRenewable {
@@ -268,6 +276,7 @@ impl ClusterError {
             | Self::RangeChangeRejected(_)
             | Self::NoNetwork
             | Self::OldCertificates { .. }
+            | Self::HigherRole { .. }
             | Self::NoDashboard { .. }
             | Self::TooManyLinks { .. }
             | Self::NodeReady { .. }
@@ -342,6 +351,10 @@ impl ClusterError {
                 "`smrctl cert ls` shows the certificates that were issued".into()
             }
             Self::NoUser { .. } => "`smrctl user ls` shows the users".into(),
+            Self::HigherRole { name, .. } => format!(
+                "run `smrctl user rm {name}` first, or choose another name; only another administrator can \
+                 remove you"
+            ),
             Self::NotRenewable { .. } => {
                 "an administrator issues a new one with `smrctl user create NAME --role ROLE`".into()
             }

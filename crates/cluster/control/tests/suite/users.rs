@@ -98,3 +98,20 @@ async fn removing_a_user_leaves_the_node_of_that_name_alone() {
     it.admin().revoke_user("two", &why, &admin(), now()).await.unwrap();
     assert_eq!(it.admin().revoked_serials().unwrap(), [user.serial].into());
 }
+
+#[tokio::test]
+async fn a_lower_role_is_refused_while_the_higher_one_is_valid() {
+    let it = founded().await;
+    let create = async |role, time| it.admin().issue_user("ann", role, DAY, &kim(), time).await;
+    for role in [Role::Operator, Role::Operator, Role::Admin] {
+        create(role, now()).await.unwrap();
+    }
+
+    let refusal = create(Role::Operator, now()).await.unwrap_err();
+    assert_eq!(refusal.code(), Code::Conflict, "{refusal}");
+    assert_eq!(valid_serials(&it).await.len(), 3);
+
+    it.admin().revoke_user("ann", &RevokeRequest::default(), &admin(), now()).await.unwrap();
+    create(Role::Operator, now()).await.unwrap();
+    create(Role::Viewer, at(25)).await.expect("the operator's certificate has expired");
+}
