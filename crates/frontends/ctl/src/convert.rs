@@ -30,7 +30,7 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
         settings.printer.note(format_args!("warning: {warning}"));
     }
     let reveals = args.reveal || args.output.is_some();
-    if loaded.objects.iter().any(|(kind, _)| kind == "secret") {
+    if loaded.objects.iter().any(|(kind, _)| kind == "secret" || kind == "httpauth") {
         settings.printer.note(if reveals {
             "note: the definitions contain the values of secrets; do not share or commit them"
         } else {
@@ -61,13 +61,24 @@ pub(crate) async fn run(settings: &Settings, args: ConvertArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Returns the text of a `secret` without its content, because many can read the log of a pipeline.
+/// Returns the text of a `secret` or an `httpauth` without its content, because many can read the log of a pipeline.
 fn without_secret(source: &SourceText) -> Option<String> {
     let mut definition = source.parse().documents.pop()?.definition;
-    let Spec::Secret(spec) = &mut definition.spec else { return None };
+    let values: Vec<&mut String> = match &mut definition.spec {
+        Spec::Secret(spec) => {
+            spec.data.append(&mut spec.binary_data);
+            spec.data.values_mut().collect()
+        }
+        Spec::Httpauth(spec) => [&mut spec.password, &mut spec.htpasswd]
+            .into_iter()
+            .filter(|it| !it.is_empty())
+            .collect(),
+        _ => return None,
+    };
 
-    spec.data.append(&mut spec.binary_data);
-    spec.data.values_mut().for_each(|value| OMITTED_SECRET.clone_into(value));
+    for value in values {
+        OMITTED_SECRET.clone_into(value);
+    }
     Some(to_yaml(&definition))
 }
 
@@ -152,6 +163,19 @@ mod tests {
             panic!("it is accepted")
         };
         assert!(issues[0].starts_with("compose.yaml:5:"), "{issues:?}");
+    }
+
+    #[test]
+    fn the_password_of_a_route_is_masked_and_the_mask_is_no_password() {
+        let text = "name: shop\nservices: {web: {image: web, x-routes: [\
+                    {host: a.test, auth: {username: staff, password: hunter22}}]}}";
+        let piece = SourceText::new("compose.yaml".to_owned(), text.to_owned());
+        let sources = smr_pack::read_project_text(piece, &[], &Default::default()).unwrap().sources;
+
+        let login = sources.iter().find(|it| it.text.contains("hunter22")).unwrap();
+        let masked = without_secret(login).unwrap();
+        assert!(!masked.contains("hunter22"), "{masked}");
+        assert!(validate(&[SourceText::new("masked.yaml".to_owned(), masked)]).is_err());
     }
 
     #[test]

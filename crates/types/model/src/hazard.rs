@@ -139,7 +139,7 @@ pub fn login_hazards(
                 Cause::EmptyPassword { route: route.key() },
                 format!("spec.routes[{index}].auth"),
                 format!(
-                    "`{}` needs no password, because `{}` has an empty one",
+                    "`{}` would be open without a password, because `{}` has an empty one",
                     route.key(),
                     login.short()
                 ),

@@ -79,7 +79,7 @@ async fn an_empty_password_is_refused_once_a_route_uses_it() {
     let emptied = it.objects().apply(&login("staff", ""), "t", false, &kim()).await;
     let rerouted = it.objects().patch(&key(), &route("git"), false, &kim()).await;
     for error in [emptied.unwrap_err(), rerouted.unwrap_err()] {
-        assert!(error.to_string().contains("`a.test` needs no password"), "{error}");
+        assert!(error.to_string().contains("`a.test` would be open"), "{error}");
     }
 }
 

@@ -270,3 +270,33 @@ async fn a_port_passes_to_a_renamed_service_but_not_to_a_second_one() {
     commit(&[BLOG]);
     assert_eq!(it.refresh("app").await.state, GitopsState::InSync);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_password_of_a_route_follows_the_repository_and_is_not_in_its_status() {
+    let Some(it) = Fixture::new().await else { return };
+    let repository = it.server.repository("apps").unwrap();
+    let shop = "services: {web: {image: web, x-routes: [
+  {host: shop.test, port: 80, auth: {username: staff, password: '${PASSWORD}'}}]}}";
+    let files = [("shop/compose.yaml", shop), ("shop/.env", "PASSWORD=first-Qx7marker\n")];
+    repository.commit("First", &files).unwrap();
+    it.apply(&format!(
+        "kind: gitops\nmeta: {{group: g, name: app}}\nspec:\n  repoURL: file://{}\n  directoryPath: shop\n  \
+         automaticSync: true\n",
+        repository.bare().display()
+    ))
+    .await;
+
+    let key = ObjectKey::new(Kind::Httpauth, "shop", "login-shop.test");
+    let password_after_sync = async || {
+        let status = it.refresh("app").await;
+        assert_eq!(status.state, GitopsState::InSync, "{:?}", status.reason);
+        assert!(!serde_json::json!(status).to_string().contains("Qx7marker"));
+
+        let login = it.control.object(&key).await.unwrap().unwrap();
+        serde_json::json!(login.definition)["spec"]["password"].clone()
+    };
+    assert_eq!(password_after_sync().await, "first-Qx7marker");
+
+    repository.commit("Second", &[("shop/.env", "PASSWORD=second-Qx7marker\n")]).unwrap();
+    assert_eq!(password_after_sync().await, "second-Qx7marker");
+}

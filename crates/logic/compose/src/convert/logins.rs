@@ -31,6 +31,12 @@ impl Converter<'_> {
     /// Returns a route as a definition has it, and adds the object for its credentials.
     pub(super) fn with_login_object(&mut self, name: &str, entry: &Located<RouteEntry>) -> Value {
         let (mut route, at) = (entry.0.clone(), &entry.location);
+        // The validation of the definition would quote `NAME:PASSWORD`.
+        if !route["auth"].is_null() && !route["auth"].is_object() {
+            let hint = "write `auth: {username: NAME, password: \"${PASSWORD}\"}`";
+            self.error(name, FIELD, at, "`auth` is no mapping", hint);
+            return route;
+        }
         if LOGIN_FIELDS.iter().all(|field| route["auth"].get(field).is_none()) {
             return route;
         }

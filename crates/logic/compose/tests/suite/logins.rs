@@ -86,3 +86,10 @@ fn a_canary_joins_the_other_update_settings() {
         json!({"canary": 1, "onFailure": "rollback"})
     );
 }
+
+#[test]
+fn a_login_in_one_string_is_refused_without_its_password() {
+    let errors =
+        definitions("x-routes: [{host: shop.test, auth: 'staff:${PASSWORD}'}]").unwrap_err();
+    assert!(errors.contains("username: NAME") && !errors.contains("hunter2"), "{errors}");
+}

@@ -18,11 +18,14 @@ const MIN_MTU: u16 = 576;
 /// Maximum size of a data value, chosen so that Docker and the store handle it comfortably.
 const MAX_VALUE_BYTES: usize = 1 << 20;
 
+fn omitted(path: String, problems: &mut Problems) {
+    let hint = "convert with `--reveal` or `-o DIR`, or apply the Compose file itself";
+    problems.error(path, "is masked, because `convert` has printed it", hint);
+}
+
 pub(super) fn data(kind: Kind, spec: &DataSpec, problems: &mut Problems) {
     if let Some((key, _)) = spec.data.iter().find(|(_, value)| *value == crate::OMITTED_SECRET) {
-        let hint = "convert with `--reveal` or `-o DIR`, or apply the Compose file itself";
-        let message = "is masked, because `convert` has printed it";
-        problems.error(field_path("spec.data", key), message, hint);
+        omitted(field_path("spec.data", key), problems);
     }
 
     binary_data(kind, spec, problems);
@@ -320,6 +323,11 @@ fn is_folded_pem(text: &str) -> bool {
 
 pub(super) fn httpauth(spec: &HttpauthSpec, problems: &mut Problems) {
     const MAX_HASHED_USERS: usize = 1000;
+
+    let fields = [("password", &spec.password), ("htpasswd", &spec.htpasswd)];
+    if let Some((field, _)) = fields.iter().find(|(_, value)| *value == crate::OMITTED_SECRET) {
+        return omitted(format!("spec.{field}"), problems);
+    }
 
     let users = spec.hashed_users().filter(|_| spec.htpasswd != crate::MASK);
     for (index, (name, hash)) in users.enumerate() {
