@@ -265,10 +265,7 @@ fn every_command_takes_a_project_a_service_a_replica_and_this_directory() {
     }
 
     let stopped = node.ok(&["stop", "."]).unwrap();
-    let order: Vec<_> = stopped
-        .lines()
-        .filter_map(|line| line.strip_prefix("containers/my-shop/my-shop-"))
-        .collect();
+    let order: Vec<_> = stopped.lines().filter_map(|line| line.strip_prefix("my-shop/")).collect();
     assert_eq!(order, ["web-1: stopped", "web-2: stopped", "db-1: stopped"]);
     assert_eq!(node.ok(&["start", ".", "--wait"]).unwrap().lines().count(), 3);
 

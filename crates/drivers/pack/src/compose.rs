@@ -21,6 +21,14 @@ pub fn is_project(path: &Path) -> bool {
     }
 }
 
+/// Returns whether a file lies beside the usual Compose file of its directory, as `tools.yaml` may.
+pub fn is_further_file(path: &Path) -> bool {
+    let usual = smr_compose::DEFAULT_FILE_NAMES;
+    path.is_file()
+        && !usual.contains(&file::file_name(path).as_str())
+        && usual.iter().any(|name| path.with_file_name(name).is_file())
+}
+
 /// Returns `start` if it has a Compose project, or else the nearest directory above it that has one.
 pub fn find_project_directory(start: &Path) -> Option<PathBuf> {
     if is_project(start) {

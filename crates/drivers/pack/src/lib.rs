@@ -28,7 +28,8 @@ mod render;
 mod source_text;
 
 pub use compose::{
-    find_project_directory, is_project, project_name, read_project, read_project_text,
+    find_project_directory, is_further_file, is_project, project_name, read_project,
+    read_project_text,
 };
 pub use compose_options::{ComposeOptions, read_variables};
 pub use directory::{is_in_pack, is_pack, read_dir, read_encrypted_dir, read_memory_dir};

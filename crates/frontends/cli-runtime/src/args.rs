@@ -102,7 +102,7 @@ pub enum SmrctlCommand {
         #[arg(allow_hyphen_values = true, hide = true)]
         rest: Vec<String>,
     },
-    /// Stop a project, a service or a replica until `start`, even across releases
+    /// Stop a project, a service or a replica until `start` or `up`
     #[command(mut_arg("replica", project_by_default))]
     Stop(ReplicaStopArgs),
     /// Start replicas that were stopped with `stop`

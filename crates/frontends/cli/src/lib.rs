@@ -87,13 +87,19 @@ fn node_command(settings: &Settings, command: NodeCommand, hooks: Hooks) -> Outc
     match command {
         NodeCommand::Start(StartArgs { replica: Some(replica), .. }) => {
             let waiting = WaitArgs { wait: false, timeout: Seconds(Duration::ZERO), monitor: None };
-            let args = ReplicaStartArgs { replica: ReplicaArg { replica }, waiting };
+            let args =
+                ReplicaStartArgs { replica: ReplicaArg { replica }, more: Vec::new(), waiting };
             block_on(smr_ctl::lifecycle::start(settings, &args))
         }
         NodeCommand::Stop(NodeStopArgs { replica: Some(replica), stop, .. }) => {
             let replica = ReplicaArg { replica };
-            let args =
-                ReplicaStopArgs { replica, message: None, no_wait: false, timeout: stop.timeout };
+            let args = ReplicaStopArgs {
+                replica,
+                more: Vec::new(),
+                message: None,
+                no_wait: false,
+                timeout: stop.timeout,
+            };
             block_on(smr_ctl::lifecycle::stop(settings, &args))
         }
         NodeCommand::Start(args) => node::start(settings, &args, hooks),

@@ -2,6 +2,7 @@
 
 mod losses;
 mod report;
+mod stopped;
 mod take_over;
 mod wait;
 
@@ -38,6 +39,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         here: args.here,
         ignore_pull_failures: args.ignore_pull_failures,
         remove_orphans: args.remove_orphans,
+        further_file: is_further_file(&args.source),
         ..ApplyQuery::default()
     };
     if input.body.project.is_some() {
@@ -100,7 +102,7 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
     let response = send_confirmed(settings, &client, &input, query).await?;
     report::print_results(settings, &input.body, &response, &args)?;
     report::print_warnings(settings, &input.body, &response, is_confirmed);
-    report::print_orphans(settings, &input.body, &response, args.dry_run);
+    report::print_orphans(settings, &input.body, &response, &args);
 
     if args.waiting.wait && !args.dry_run {
         wait::run(settings, &client, &input.body, &response, &args).await?;
@@ -111,6 +113,11 @@ pub(crate) async fn run(settings: &Settings, args: ApplyArgs) -> Outcome {
         }
     }
     Ok(DONE)
+}
+
+/// Returns whether the sources are files such as `tools.yaml`, without the project's usual one.
+fn is_further_file(source: &SourceArgs) -> bool {
+    source.sources.iter().all(|name| smr_pack::is_further_file(Path::new(name)))
 }
 
 /// Backs up the project as it runs now. Returns the name, or nothing before its first release.

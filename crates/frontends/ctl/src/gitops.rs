@@ -259,9 +259,11 @@ async fn wait_for_sync(
         after.retain(|key, _| releases.iter().all(|release| !release.orphans.contains(key)));
 
         let written = after.iter().filter(|(key, now)| before.get(*key) != Some(*now));
-        let wanted = ReadinessWait::new(after.clone())
+        let mut wanted = ReadinessWait::new(after.clone())
             .monitoring(written.map(|it| it.0), monitor)
-            .of_releases(releases, false);
+            .of_releases(releases.clone(), false)
+            .in_project_words();
+        wanted.occasion = crate::wait_state::Occasion::Sync;
         // The generation that the sync stored. A rollback may already have stored the one after it.
         let synced = before
             .iter()
@@ -278,7 +280,8 @@ async fn wait_for_sync(
             wait_until_synced(client, &stored, timeout.saturating_sub(started.elapsed())).await;
         files.map_err(|err| waiting::with_total_timeout(err, timeout))?;
 
-        crate::apply::print_replica_warnings(settings, client, after.keys().collect(), &[]).await?;
+        crate::apply::print_replica_warnings(settings, client, after.keys().collect(), &releases)
+            .await?;
         let mut routes = client.routes().await?.items;
         routes.retain(|it| after.contains_key(&it.object));
         crate::routes::require_auth_servers(&routes)?;

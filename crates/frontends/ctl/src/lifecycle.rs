@@ -10,31 +10,35 @@ use smr_cli_runtime::{
 };
 use smr_client::Client;
 use smr_model::{Kind, ObjectKey, ObjectRef, ReplicaKey, ReplicaState, ReplicaStatus, Serving};
-use smr_wire::{ReplicaQuery, RestartQuery, StopQuery};
+use smr_wire::{ReplicaQuery, RestartQuery, RestartResponse, StopQuery};
 
 use super::{DONE, Outcome, replica::with_replica, rollout, waiting};
 use crate::{
     selection::services_of_project,
     wait_state::{ReadinessWait, serving},
     waiting::Check,
+    words::Words,
 };
 
-/// Returns the argument itself, or if it names a project, those of its services that have a replica for
-/// which `is_meant` holds, dependencies first.
+/// Returns the arguments. A project stands for those of its services that have a replica for which
+/// `is_meant` holds, dependencies first.
 async fn targets(
     settings: &Settings,
-    resource: &ObjectRef,
+    first: &ObjectRef,
+    more: &[ObjectRef],
     is_meant: impl Fn(&ReplicaStatus) -> bool,
 ) -> Result<Vec<ObjectRef>, Error> {
-    let Some(services) = services_of_project(settings, resource, is_meant).await? else {
-        return Ok(vec![resource.clone()]);
-    };
-    if services.is_empty() {
+    let mut targets = Vec::new();
+    for resource in std::iter::once(first).chain(more) {
+        let services = services_of_project(settings, resource, &is_meant).await?;
+        targets.extend(services.unwrap_or_else(|| vec![resource.clone()]));
+    }
+    if targets.is_empty() {
         settings
             .printer
             .note("note: no service of the project is in a state that this would change");
     }
-    Ok(services)
+    Ok(targets)
 }
 
 /// Stops replicas, and waits until their containers have exited.
@@ -42,7 +46,8 @@ pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
     let may_run =
         |it: &ReplicaStatus| !matches!(it.state, ReplicaState::Completed | ReplicaState::Failed);
 
-    for target in targets(settings, &args.replica.replica, may_run).await?.iter().rev() {
+    for target in targets(settings, &args.replica.replica, &args.more, may_run).await?.iter().rev()
+    {
         stop_one(settings, target, args).await?;
     }
     Ok(DONE)
@@ -51,7 +56,8 @@ pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
 /// Starts stopped replicas.
 pub async fn start(settings: &Settings, args: &ReplicaStartArgs) -> Outcome {
     for target in
-        targets(settings, &args.replica.replica, |it| it.state == ReplicaState::Stopped).await?
+        targets(settings, &args.replica.replica, &args.more, |it| it.state == ReplicaState::Stopped)
+            .await?
     {
         start_one(settings, &target, args).await?;
     }
@@ -60,7 +66,9 @@ pub async fn start(settings: &Settings, args: &ReplicaStartArgs) -> Outcome {
 
 /// Restarts replicas. Of a project, steps that have completed do not run again.
 pub(crate) async fn restart(settings: &Settings, args: &RestartArgs) -> Outcome {
-    for target in targets(settings, &args.replica.replica, |it| !it.state.is_inactive()).await? {
+    for target in
+        targets(settings, &args.replica.replica, &args.more, |it| !it.state.is_inactive()).await?
+    {
         restart_one(settings, &target, args).await?;
     }
     Ok(DONE)
@@ -95,8 +103,13 @@ async fn stop_one(settings: &Settings, target: &ObjectRef, args: &ReplicaStopArg
         })?;
     }
     let word = if args.no_wait { "stop requested" } else { "stopped" };
-    settings.printer.lines(response.replicas.iter().map(|key| format!("{key}: {word}")))?;
+    print_each(settings, &response.replicas, word).await?;
     Ok(DONE)
+}
+
+async fn print_each(settings: &Settings, replicas: &[ReplicaKey], word: &str) -> Result<(), Error> {
+    let words = Words::of_replicas(&settings.client()?, replicas).await;
+    settings.printer.lines(replicas.iter().map(|key| format!("{}: {word}", words.replica(key))))
 }
 
 async fn start_one(settings: &Settings, target: &ObjectRef, args: &ReplicaStartArgs) -> Outcome {
@@ -104,7 +117,7 @@ async fn start_one(settings: &Settings, target: &ObjectRef, args: &ReplicaStartA
         with_replica(settings, target, async |client, group, name| client.start(group, name).await)
             .await?;
     let word = if response.changed { "start requested" } else { "not stopped" };
-    settings.printer.lines(response.replicas.iter().map(|key| format!("{key}: {word}")))?;
+    print_each(settings, &response.replicas, word).await?;
     if !args.waiting.wait {
         return Ok(DONE);
     }
@@ -127,28 +140,7 @@ async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs
         })
         .await?;
 
-    for warning in &response.warnings {
-        settings.printer.note(format_args!("warning: {}", warning.message));
-    }
-    match response.generation {
-        Some(generation) => settings.printer.note(format_args!(
-            "containers/{group}/{name}: rolling restart as generation {generation}; `smrctl rollout status \
-             containers/{group}/{name}` shows the progress"
-        )),
-        None if args.pull => {
-            settings.printer.note(format_args!("containers/{group}/{name}: unchanged"));
-        }
-        None => {}
-    }
-
-    // Scripts written for simplecontainer read these lines. On a terminal, the note above says more.
-    let is_explained = settings.printer.is_terminal() && response.generation.is_some();
-    for replica in response.replicas.iter().filter(|_| !is_explained) {
-        settings.printer.line(format_args!(
-            "proposed for action: {}/event/containers/{group}/{replica}",
-            smr_model::DEFAULT_PREFIX
-        ))?;
-    }
+    print_restart(settings, &group, &name, &response, args).await?;
 
     if !args.waiting.wait {
         return Ok(DONE);
@@ -181,6 +173,48 @@ async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs
     wait_until_ready(settings, &client, &replicas, is_new, &args.waiting).await
 }
 
+/// `name` is that of a service, or the generated name of a replica.
+async fn print_restart(
+    settings: &Settings,
+    group: &str,
+    name: &str,
+    response: &RestartResponse,
+    args: &RestartArgs,
+) -> Result<(), Error> {
+    let (printer, client) = (settings.printer, settings.client()?);
+    let replica = client.replica(group, name).await.ok().map(|it| it.status.key);
+    let key = replica
+        .as_ref()
+        .map_or_else(|| ObjectKey::new(Kind::Containers, group, name), ReplicaKey::object);
+    let words = Words::of(&client, &key).await;
+    let service = words.service(&key);
+
+    for warning in &response.warnings {
+        printer.note(format_args!("warning: {}", words.message(&warning.message)));
+    }
+    if response.generation.is_none() && args.pull {
+        printer.note(format_args!("{service}: unchanged"));
+    } else if words.release().is_some() {
+        return printer.line(match replica.filter(|_| response.generation.is_none()) {
+            Some(replica) => format!("{}: restarting", words.replica(&replica)),
+            None => format!("{service}: restarting"),
+        });
+    }
+
+    if let Some(generation) = response.generation {
+        printer.note(format_args!(
+            "{key}: rolling restart as generation {generation}; `smrctl rollout status {key}` shows the progress"
+        ));
+    }
+    // Scripts written for simplecontainer read these lines. On a terminal, the note above says more.
+    let is_explained = printer.is_terminal() && response.generation.is_some();
+    let prefix = smr_model::DEFAULT_PREFIX;
+    let replicas = response.replicas.iter().filter(|_| !is_explained);
+    printer.lines(
+        replicas.map(|it| format!("proposed for action: {prefix}/event/containers/{group}/{it}")),
+    )
+}
+
 /// Changes the number of replicas in the stored definition.
 pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
     let Some(replicas) = args.replicas.xor(args.service.1) else {
@@ -190,18 +224,24 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
     let key = rollout::containers_key(settings, &args.service.0).await?;
     let client = settings.client()?;
     let definition = client.object(&key, false).await?.definition;
+    let words = Words::of(&client, &key).await;
+    let name = words.service(&key);
     if definition.pointer("/spec/placement/strategy").is_some_and(|it| it == "global") {
         return Err(Error::usage(
-            format!("`{key}` is global: it has one replica on each node"),
-            format!("`smrctl stop {key}` stops all of them"),
+            format!("`{name}` is global: it has one replica on each node"),
+            format!("`smrctl stop {name}` stops all of them"),
         ));
     }
     let response = client.patch(&key, &json!({"spec": {"replicas": replicas}})).await?;
     for warning in &response.warnings {
-        settings.printer.note(format_args!("warning: {}", warning.message));
+        settings.printer.note(format_args!("warning: {}", words.message(&warning.message)));
     }
-    settings.printer.line(format_args!("{key}: {}", count(replicas as usize, "replica")))?;
-    let next = if definition.pointer("/meta/owner").is_some() { "sync" } else { "apply" };
+    settings.printer.line(format_args!("{name}: {}", count(replicas as usize, "replica")))?;
+    let next = match definition.pointer("/meta/owner") {
+        Some(_) => "sync",
+        None if words.release().is_some() => "`up`",
+        None => "apply",
+    };
     settings.printer.note(format_args!(
         "note: the next {next} resets the replica count to the value in the file"
     ));
@@ -235,7 +275,8 @@ pub(crate) async fn wait_until_ready(
     let Some(first) = replicas.first() else { return Ok(DONE) };
     let object = first.object();
     let ready = ReadinessWait::new([(object.clone(), 0)])
-        .monitoring([&object], args.monitor.map(|it| it.0));
+        .monitoring([&object], args.monitor.map(|it| it.0))
+        .adjusting(&Words::of(client, &object).await);
     let remaining = args.timeout.0.saturating_sub(started.elapsed());
     let result = waiting::ready(settings, client, ready.only(replicas), &[], remaining).await;
     result.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;

@@ -68,26 +68,42 @@ pub(crate) fn check_kind(replicas: &[ReplicaStatus], resource: &ObjectRef) -> Re
 }
 
 /// Returns what a single word means in a project's directory: a service or a replica of that project.
-/// The name of a project keeps its meaning. The caller has found no object or container with that name.
+///
+/// The name of another project or of a container keeps its meaning. If a service here has it too, either guess
+/// could stop the wrong site, so that is an error.
 pub(crate) fn in_own_project(
     settings: &Settings,
     replicas: &[ReplicaStatus],
     resource: &ObjectRef,
-) -> Option<ObjectRef> {
+) -> Result<Option<ObjectRef>, Error> {
     let is_word =
         resource.is_kind_implied && resource.group.is_none() && settings.only_group.is_none();
-    let word = resource.name.as_ref().filter(|_| is_word)?;
-    // `docker compose` begins the names of its containers with their project.
-    let is_project = |it: &ReplicaStatus| {
-        it.key.group == smr_model::project_group(word)
-            || it.docker_name.strip_prefix(word).is_some_and(|rest| rest.starts_with('-'))
+    let Some(word) = resource.name.as_ref().filter(|_| is_word) else { return Ok(None) };
+    let own = smr_cli_runtime::args::expand_dot(".").ok();
+    let Some(group) = own.filter(|group| *group != smr_model::project_group(word)) else {
+        return Ok(None);
     };
-    if replicas.iter().any(is_project) {
-        return None;
-    }
 
-    let group = smr_cli_runtime::args::expand_dot(".").ok().filter(|group| group != word)?;
-    Some(ObjectRef { group: Some(group), ..resource.clone() })
+    // `docker compose` begins the names of its containers with their project.
+    let has_name = |it: &ReplicaStatus| {
+        it.key.group == smr_model::project_group(word)
+            || it
+                .docker_name
+                .strip_prefix(word)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
+    };
+    if !replicas.iter().any(|it| it.key.group != group && has_name(it)) {
+        return Ok(Some(ObjectRef { group: Some(group), ..resource.clone() }));
+    }
+    if replicas.iter().any(|it| it.key.group == group && it.key.name == *word) {
+        return Err(Error::usage(
+            format!(
+                "`{word}` is a service of this directory, and also another project or a container"
+            ),
+            format!("write `./{word}` for the service; for the other one, leave this directory"),
+        ));
+    }
+    Ok(None)
 }
 
 /// Returns `PROJECT/SERVICE` if an argument is a service of this directory's project, or else the argument.
@@ -98,7 +114,7 @@ pub(crate) async fn qualify(settings: &Settings, text: &str) -> Result<String, E
     }
 
     let replicas = settings.client()?.replicas(&ReplicaQuery::default()).await?.items;
-    let service = in_own_project(settings, &replicas, &smr_cli_runtime::args::implied(text));
+    let service = in_own_project(settings, &replicas, &smr_cli_runtime::args::implied(text))?;
     let group = service.and_then(|it| it.group);
     let exists =
         |group: &String| replicas.iter().any(|it| it.key.group == *group && it.key.name == text);
@@ -117,9 +133,10 @@ pub(crate) async fn resolve(settings: &Settings, resource: &ObjectRef) -> Result
     }
     let query = ReplicaQuery { group: settings.only_group.clone(), name: None };
     let replicas = client.replicas(&query).await?.items;
+    let own = in_own_project(settings, &replicas, resource)?;
     let found = matching(&replicas, resource);
     let Some(first) = found.first() else {
-        if let Some(own) = in_own_project(settings, &replicas, resource)
+        if let Some(own) = own
             && client.object(&object_key(settings, &own)?, false).await.is_ok()
         {
             return Ok(own);

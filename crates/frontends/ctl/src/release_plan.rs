@@ -62,7 +62,7 @@ impl Plan<'_> {
                     let is_new = only.op == smr_model::ChangeOp::Add;
                     let change = if is_new { "new" } else { "removed" };
                     let is_later = self.release.orphans.contains(&service.key);
-                    let how = if is_later { "once the release is ready" } else { "" };
+                    let how = if is_later { "once the release is ready" } else { &service.rollout };
                     Some((name.clone(), change.to_owned(), how.to_owned()))
                 }
                 _ => Some((name.clone(), service.summary(), service.rollout.clone())),
@@ -95,7 +95,10 @@ impl Plan<'_> {
                 if key.kind == Kind::Resource { "files".to_owned() } else { key.kind.to_string() };
             Some((format!("{noun} {}", key.name), change.to_owned(), String::new()))
         };
-        self.own_objects(false).filter_map(row).collect()
+        let directories = self.release.empty_directories.iter();
+        let directories =
+            directories.map(|path| (path.clone(), "new volume, empty".to_owned(), String::new()));
+        self.own_objects(false).filter_map(row).chain(directories).collect()
     }
 
     fn unchanged_services(&self) -> Vec<Row> {

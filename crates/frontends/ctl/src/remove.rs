@@ -34,7 +34,7 @@ pub(crate) async fn run(settings: &Settings, args: RemoveArgs) -> Outcome {
         let name = group[0];
         match source::read(&group, &options).await? {
             Source::Loaded(more) => pieces.extend(more.sources),
-            Source::NotAPath if is_project(settings, name).await => projects.push(name),
+            Source::NotAPath if is_project(settings, name).await? => projects.push(name),
             Source::NotAPath => keys.push(named_object(settings, name).await?),
         }
     }
@@ -120,7 +120,14 @@ pub(crate) async fn remove_own_project(
     let mut options = ReadOptions::for_cluster(settings, &args.source.variables)?;
     (options.compose.is_removal, options.is_quiet) = (true, true);
     options.refuse_empty_project()?;
-    let body = source::read_all(&args.source.sources, &options).await?;
+    let mut pieces = source::read_pieces(&args.source.sources, &options).await?.0;
+    // A node of 0.6 deletes every volume that it is sent.
+    let kept = pieces.extract_if(.., |piece| !args.volumes && volume_of_project(piece).is_some());
+    let kept: Vec<ObjectKey> = kept.filter_map(|piece| volume_of_project(&piece)).collect();
+    let body = Body::new(pieces);
+    if body.is_empty() {
+        return Err(source::no_definitions(&args.source.sources));
+    }
     let name = body.projects();
     if name.contains(',') {
         return Err(Error::usage(
@@ -139,10 +146,11 @@ pub(crate) async fn remove_own_project(
         let volumes: Vec<_> = volumes.filter(|_| whole_project).map(ObjectKey::short).collect();
         let files = if whole_project { std::slice::from_ref(&name) } else { &args.source.sources };
         confirm_deletion(settings, args.yes, if volumes.is_empty() { files } else { &volumes })?;
+
+        // A node of 0.6 cannot tell by the files whether another application has this directory's name.
+        crate::features::require_feature(&client, Feature::SafeDefaults, "down --volumes").await?;
     }
 
-    // The cluster knows by the files whether another application has this directory's name.
-    crate::features::require_feature(&client, Feature::SafeDefaults, "down").await?;
     let query = DeleteQuery {
         source: Some(body.source.clone()),
         projects: name.clone(),
@@ -154,13 +162,24 @@ pub(crate) async fn remove_own_project(
     let responses = [removed.map_err(|error| localize(&body, error))?];
 
     let limit = args.timeout.0;
-    waiting::removed(settings, &client, &responses, Vec::new(), limit, waiting::DownNodes::Skip)
-        .await?;
+    let is_complete = waiting::removed(
+        settings,
+        &client,
+        &responses,
+        Vec::new(),
+        limit,
+        waiting::DownNodes::Skip,
+    )
+    .await?;
     if !whole_project {
+        for volume in &kept {
+            note_kept(settings, volume);
+        }
         return report_part(settings, &responses[0]).map(|()| DONE);
     }
     let has_volumes = project.objects.iter().any(|key| key.kind == Kind::Volume);
     let data = match (args.volumes, has_volumes) {
+        (true, _) if !is_complete => "; the data on a node that is down goes when that returns",
         (true, _) => " with its data",
         (false, true) => "; its data stays until `smrctl down --volumes`",
         (false, false) => "",
@@ -184,7 +203,6 @@ fn report_part(settings: &Settings, response: &DeleteResponse) -> Result<(), Err
             _ => {}
         }
     }
-    response.kept.iter().for_each(|volume| note_kept(settings, volume));
     warn(settings, response);
     Ok(())
 }
@@ -279,14 +297,16 @@ async fn remove_object(
 
 /// Returns whether a source that is not a path names a Compose project. The name of a Docker
 /// container or service keeps its meaning.
-async fn is_project(settings: &Settings, name: &str) -> bool {
+async fn is_project(settings: &Settings, name: &str) -> Result<bool, Error> {
     let is_word = name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
-
-    is_word
+    let is_project = is_word
         && named_object(settings, name).await.is_err()
         && crate::releases::find_project(settings, name)
             .await
-            .is_ok_and(|project| project.is_some())
+            .is_ok_and(|project| project.is_some());
+
+    // This fails if the project in this directory has a service of that name.
+    Ok(is_project && crate::names::qualify(settings, name).await? == name)
 }
 
 /// Returns the object that a source names, if it is not a path.

@@ -122,12 +122,11 @@ pub(crate) fn select(
     let keys: Vec<ReplicaKey> = in_scope.map(|it| it.key.clone()).collect();
     let mut found = matching_replicas(&keys, &group, &name);
     if found.is_empty() {
+        let own = names::in_own_project(settings, replicas, resource)?;
         found = names::matching(replicas, resource);
-    }
-    if found.is_empty()
-        && let Some(own) = names::in_own_project(settings, replicas, resource)
-    {
-        return select(settings, replicas, &own);
+        if let Some(own) = own.filter(|_| found.is_empty()) {
+            return select(settings, replicas, &own);
+        }
     }
     Ok(found.into_iter().cloned().collect())
 }

@@ -232,18 +232,23 @@ async fn change(
     let client = settings.client()?;
     let request = client.change_rollout(&key.group, &key.name, action, undo.and_then(|it| it.to));
     let response = with_progress_note(settings, "updating the rollout", request).await?;
+    let words = crate::words::Words::of(&client, &key).await;
+    let name = words.service(&key);
     settings.printer.line(match action {
-        RolloutAction::Pause => format!("{key}: rollout paused"),
-        RolloutAction::Resume | RolloutAction::Force => format!("{key}: rollout resumed"),
-        RolloutAction::Promote => format!("{key}: rollout promoted to all replicas"),
-        RolloutAction::Undo => format!("{key}: rolling back as generation {}", response.generation),
+        RolloutAction::Pause => format!("{name}: rollout paused"),
+        RolloutAction::Resume | RolloutAction::Force => format!("{name}: rollout resumed"),
+        RolloutAction::Promote => format!("{name}: rollout promoted to all replicas"),
+        RolloutAction::Undo => match words.release() {
+            Some(release) => format!("{name}: rolling back as release {}", release.number),
+            None => format!("{name}: rolling back as generation {}", response.generation),
+        },
     })?;
     for warning in &response.warnings {
-        settings.printer.note(format_args!("note: {}", warning.message));
+        settings.printer.note(format_args!("note: {}", words.message(&warning.message)));
     }
     if action == RolloutAction::Undo && response.rollout.is_some() {
         settings.printer.note(format_args!(
-            "the rollout is still paused; run `smrctl rollout resume {key}` to continue"
+            "the rollout is still paused; run `smrctl rollout resume {name}` to continue"
         ));
     }
     if let Some(undo) = undo.filter(|it| it.waiting.wait) {

@@ -272,8 +272,11 @@ pub(crate) fn is_archive(name: &str) -> bool {
     [".tar", ".tar.gz", ".tgz", ".zip"].iter().any(|suffix| name.ends_with(suffix))
 }
 
-/// Reads sources, none of which may be a resource, and combines them into one request body.
-pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<Body, Error> {
+/// Reads sources, none of which may be a resource. If they are one project, it also returns its inactive services.
+pub(crate) async fn read_pieces(
+    names: &[String],
+    options: &ReadOptions,
+) -> Result<(Vec<SourceText>, Option<Vec<String>>), Error> {
     refuse_unused_set(names, &options.set)?;
     let (mut pieces, mut project) = (Vec::new(), None);
     let groups = group_by_project(names);
@@ -291,6 +294,12 @@ pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<
             }
         }
     }
+    Ok((pieces, project))
+}
+
+/// Like [`read_pieces`], and combines them into one request body.
+pub(crate) async fn read_all(names: &[String], options: &ReadOptions) -> Result<Body, Error> {
+    let (pieces, project) = read_pieces(names, options).await?;
     let mut body = Body::new(pieces);
     body.project = project;
     if body.is_empty() {

@@ -10,7 +10,7 @@ use smr_cli_runtime::{
 
 use crate::Outcome;
 
-/// Runs `apply . --build --wait --remove-orphans`.
+/// Runs `apply . --build --wait --remove-orphans`, and starts what is stopped.
 pub(crate) async fn up(settings: &Settings, args: UpArgs) -> Outcome {
     let UpArgs { mut apply, no_build, force_recreate, scale, .. } = args;
     if let Some(count) = scale.first() {
@@ -33,7 +33,7 @@ pub(crate) async fn up(settings: &Settings, args: UpArgs) -> Outcome {
         apply.build.get_or_insert_default();
     }
     apply.remove_orphans |= !apply.take_over && is_whole_project(&apply.source);
-    apply.waiting.wait = true;
+    (apply.waiting.wait, apply.starts_stopped) = (true, true);
     crate::apply::run(settings, apply).await
 }
 

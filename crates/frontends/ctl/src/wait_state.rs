@@ -13,6 +13,8 @@ use smr_model::{
 };
 use smr_wire::{AppliedRelease, AwaitedService, VerdictRequest, WatchEvent, WatchKind};
 
+use crate::words::Words;
+
 /// The state of a wait for readiness: its targets and the statuses seen so far.
 #[derive(Debug, Default)]
 pub(crate) struct ReadinessWait {
@@ -33,7 +35,22 @@ pub(crate) struct ReadinessWait {
     pub(crate) has_project_words: bool,
     /// Whether it then shows the states of replicas too.
     pub(crate) is_verbose: bool,
+    pub(crate) occasion: Occasion,
+    /// The stopped replicas that the command has started. They must stay up, changed or not.
+    pub(crate) started: Vec<ReplicaKey>,
     pub(crate) synced: bool,
+}
+
+/// What has changed the services of a project, and so what a user does about a failure.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// An apply or a rollback.
+    #[default]
+    Release,
+    /// A commit in a repository.
+    Sync,
+    /// A command such as `scale` or `restart`, which is no release.
+    Adjustment,
 }
 
 /// The progress already reported for a replica.
@@ -100,6 +117,12 @@ impl ReadinessWait {
         Self { has_project_words: !self.releases.is_empty(), ..self }
     }
 
+    /// Has the progress of a command that makes no release speak of its project's service, if it has one.
+    pub(crate) fn adjusting(self, words: &Words) -> Self {
+        let releases = words.release().cloned().into_iter().collect();
+        Self { releases, occasion: Occasion::Adjustment, ..self }.in_project_words()
+    }
+
     pub(crate) fn with_replica_lines(self, is_verbose: bool) -> Self {
         Self { is_verbose, ..self }
     }
@@ -156,10 +179,14 @@ impl ReadinessWait {
         };
         let services = self.wanted.iter().map(service).collect();
         // The rest of a release can be large, and the server has it.
-        let releases = self.releases.iter().map(|AppliedRelease { group, number, .. }| {
-            AppliedRelease { group: group.clone(), number: *number, ..AppliedRelease::default() }
+        let awaited = self.releases.iter().filter(|_| self.occasion != Occasion::Adjustment);
+        let releases = awaited.map(|AppliedRelease { group, number, .. }| AppliedRelease {
+            group: group.clone(),
+            number: *number,
+            ..AppliedRelease::default()
         });
-        VerdictRequest { services, releases: releases.collect(), ..VerdictRequest::default() }
+        let (releases, replicas) = (releases.collect(), self.started.clone());
+        VerdictRequest { services, replicas, releases, ..VerdictRequest::default() }
     }
 
     /// Returns whether a replica is the run of a step that the command has started.

@@ -24,12 +24,13 @@ use tokio::time::Instant;
 pub(crate) use self::{
     ready::ready,
     removed::{DownNodes, removed},
-    verdicts::{release_failed, require_surplus_stopped, until_working},
+    verdicts::{has_stopped, release_failed, require_surplus_stopped, until_working},
 };
 use super::nodes::Evacuation;
 use crate::{
     screen::Screen,
     wait_state::{ReadinessWait, line},
+    words::Words,
 };
 
 /// Rewrites a timeout error to report the user's total timeout instead of the remainder that
@@ -58,6 +59,7 @@ pub(super) async fn rolled_out(
 ) -> Result<(), Error> {
     let changed = [(key.clone(), generation)];
     let wanted = ReadinessWait::new(changed.clone()).monitoring([key], args.monitor.map(|it| it.0));
+    let wanted = wanted.adjusting(&Words::of(client, key).await);
     ready(settings, client, wanted, &changed, args.timeout.0).await
 }
 

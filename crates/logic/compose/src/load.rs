@@ -205,6 +205,7 @@ pub(crate) struct Loader<'a> {
     files: &'a dyn Files,
     pub(crate) report: Report,
     home: Option<String>,
+    is_removal: bool,
     /// Unset variables that were already reported.
     missing: BTreeSet<String>,
     usage: Usage,
@@ -230,6 +231,7 @@ impl<'a> Loader<'a> {
             files,
             report: Report::new(options.budget),
             home,
+            is_removal: options.is_removal,
             missing: BTreeSet::new(),
             usage: Usage::default(),
             stored: Arc::new(options.stored.clone()),
@@ -456,6 +458,7 @@ impl<'a> Loader<'a> {
         let get = |name: &str| noting(&given, name, variables.get(name));
         let mut meter = mem::take(&mut self.report.meter);
         let mut lookup = Lookup::new(&get, &mut meter);
+        lookup.is_removal = self.is_removal;
         let (report, missing, usage) = (&mut self.report, &mut self.missing, &mut self.usage);
         interpolate_tree(document, &mut Vec::new(), &mut lookup, &mut |node, path, found| {
             let Position { line, column } = node.position;

@@ -62,6 +62,10 @@ pub(crate) struct Lookup<'a> {
     pub(crate) missing: Vec<String>,
     /// Variables that fall to their default, and whether that has any text.
     pub(crate) defaulted: Vec<(String, bool)>,
+    /// Whether only the names of objects matter, so that most places can do without a required variable.
+    pub(crate) is_removal: bool,
+    /// Whether the present scalar is in such a place.
+    has_placeholders: bool,
     /// The budget for the output: variables that reference each other repeatedly grow
     /// exponentially.
     meter: &'a mut BudgetMeter,
@@ -71,7 +75,16 @@ pub(crate) struct Lookup<'a> {
 
 impl<'a> Lookup<'a> {
     pub(crate) fn new(get: &'a dyn Fn(&str) -> Option<String>, meter: &'a mut BudgetMeter) -> Self {
-        Self { get, missing: Vec::new(), defaulted: Vec::new(), meter, depth: 0 }
+        let (missing, defaulted) = (Vec::new(), Vec::new());
+        Self {
+            get,
+            missing,
+            defaulted,
+            is_removal: false,
+            has_placeholders: false,
+            meter,
+            depth: 0,
+        }
     }
 
     fn charge(&mut self, bytes: usize) -> Result<(), InterpolationError> {
@@ -181,6 +194,8 @@ fn expand_braced(text: &str, lookup: &mut Lookup<'_>) -> Result<String, Interpol
         }
         (Some('+'), Some(_)) => lookup.nested(operator.as_str()),
         (Some('+'), None) => Ok(String::new()),
+        // This one is valid as an image, a tag, a port, a count and a host.
+        (Some('?'), None) if lookup.has_placeholders => Ok("1".to_owned()),
         (Some('?'), None) => {
             let reason = lookup.nested(operator.as_str())?;
             Err(InterpolationError::Required { name: name.to_owned(), reason })
@@ -200,6 +215,12 @@ pub(crate) enum Finding<'a> {
     Fault(&'a InterpolationError),
 }
 
+/// Returns whether the value under these keys can decide which objects a project has.
+fn names_objects(path: &[String]) -> bool {
+    const KEYS: [&str; 6] = ["name", "include", "extends", "profiles", "volumes", "networks"];
+    path.iter().any(|key| KEYS.contains(&key.as_str()))
+}
+
 /// Receives an interpolated scalar, the keys that lead to it, and a finding.
 type OnProblem<'f> = dyn FnMut(&Node, &[String], Finding<'_>) + 'f;
 
@@ -216,6 +237,7 @@ pub(crate) fn interpolate_tree(
     }
     match &mut node.content {
         Content::Scalar { text, .. } if text.contains('$') => {
+            lookup.has_placeholders = lookup.is_removal && !names_objects(path);
             let fault = match expand(text, lookup) {
                 Ok(text) => {
                     node.content = Content::Scalar { text, plain: false };

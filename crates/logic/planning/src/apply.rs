@@ -97,7 +97,7 @@ impl Planner<'_> {
         let is_active = |key: &&ObjectKey| !request.compose.inactive.contains(&key.name);
         let omitted: BTreeSet<&ObjectKey> =
             response.left.iter().filter(is_active).chain(&leaving).collect();
-        self.check_renames(&definitions, &omitted)?;
+        self.check_renames(&definitions, &self.possibly_renamed(request, &omitted, &leaving)?)?;
 
         let mut holds = Vec::new();
         // Other sources apply only what has changed, so they omit nothing by that.
@@ -143,6 +143,7 @@ impl Planner<'_> {
             leaving: &leaving,
         };
         self.report_losses(&planned, &mut response)?;
+        data.report_differences(&all, attempt.answers.neighbours.as_deref(), &mut response);
 
         let requested = definitions.iter().map(Definition::key).collect();
         Ok(ApplyPlan { parts, results, requested, remove_last, response })
@@ -207,16 +208,13 @@ impl Planner<'_> {
         let is_service = |key: &ObjectKey| request.is_compose_service(key);
         let is_moving_here = request.home.is_moving_here();
         let taken_over = self.taken_over(&definitions, request.taking_over.as_ref())?;
-        let mut data = self.plan_data(
+        let data = self.plan_data(
             &mut definitions,
             &compose.directories,
             &is_service,
             is_moving_here,
             &taken_over,
         )?;
-
-        // A repository has no other directories that a user could have meant.
-        data.warnings.extend(data.empty_start_warning());
         Ok((Cow::Owned(definitions), data))
     }
 
@@ -233,7 +231,7 @@ impl Planner<'_> {
 
         let dropped = self.dropped_objects(projects, &defined)?;
         let (left, unused_steps) = self.separate_steps(dropped, &defined);
-        response.left = left;
+        response.left = self.without_returnable_logins(left, &defined)?;
         if let Some(message) = attempt.missing_image {
             response.left.clear();
             response.warnings.push(Warning { message: message.to_owned() });

@@ -3,6 +3,7 @@
 //! Here belongs what is planned for a project as a whole.
 
 pub(crate) mod data;
+mod differences;
 pub(crate) mod left_data;
 pub(crate) mod membership;
 pub(crate) mod names;

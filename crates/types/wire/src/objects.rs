@@ -103,6 +103,9 @@ pub struct ApplyQuery {
     /// longer part of it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub project: bool,
+    /// With `project`: its directory has another, usual Compose file, so this one may describe other services.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub further_file: bool,
     /// Without `project`: the `containers` objects that are services of Compose files, as `GROUP/NAME` separated by commas.
     /// New ones get a virtual address.
     #[serde(skip_serializing_if = "String::is_empty")]

@@ -33,6 +33,9 @@ pub struct AppliedRelease {
     /// By service, the orphans that stop just before it starts.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub stops: BTreeMap<String, Vec<ObjectKey>>,
+    /// The directories, as the file has them, that become a new volume without any files.
+    #[serde(rename = "emptyDirectories", skip_serializing_if = "BTreeSet::is_empty")]
+    pub empty_directories: BTreeSet<String>,
 }
 
 impl AppliedRelease {

@@ -54,6 +54,7 @@ pub fn with_query(mut request: ApplyRequest, query: &ApplyQuery) -> Result<Apply
     let compose = ComposeInput {
         projects: split_list(&query.projects).collect(),
         is_whole_project: query.project,
+        is_further_file: query.further_file,
         services: services.collect(),
         inactive: split_list(&query.inactive).collect(),
         builds: builds::parse(&query.builds)?,

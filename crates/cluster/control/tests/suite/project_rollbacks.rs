@@ -14,7 +14,9 @@ async fn release(it: &Control, tags: &[(&str, u64)]) -> u64 {
         )
     };
     let text: String = tags.iter().map(service).collect();
-    let query = ApplyQuery { project: true, projects: "shop".to_owned(), ..ApplyQuery::default() };
+    let projects = "shop".to_owned();
+    let query =
+        ApplyQuery { project: true, projects, remove_orphans: true, ..ApplyQuery::default() };
     let request = smr_control::decode_apply(&text, "compose.yaml", &query).unwrap();
     it.objects().apply_request(request, &kim()).await.unwrap().releases[0].number
 }
@@ -94,4 +96,18 @@ async fn a_service_that_was_created_again_has_no_earlier_release() {
     let refusal = return_to(&it, 1).await.unwrap_err().to_string();
     assert!(refusal.contains("was removed after release 1"), "{refusal}");
     assert_eq!(tag(&it, "web").await, "3");
+}
+
+#[tokio::test]
+async fn a_rollback_of_a_removal_is_refused_and_undoes_no_earlier_release() {
+    let it = control().await;
+    release(&it, &[("web", 1), ("worker", 1)]).await;
+    release(&it, &[("web", 2), ("worker", 1)]).await;
+    release(&it, &[("web", 2)]).await;
+
+    let request =
+        RollbackRequest { projects: vec!["shop".to_owned()], ..RollbackRequest::default() };
+    let refusal = it.releases().roll_back(&request, &kim()).await.unwrap_err().to_string();
+    assert!(refusal.contains("release 3 has removed `shop/worker`"), "{refusal}");
+    assert_eq!(tag(&it, "web").await, "2");
 }

@@ -30,7 +30,7 @@ pub struct ExecArgs {
     /// Run in this directory of the container
     #[arg(short, long, value_name = "DIR")]
     pub workdir: Option<String>,
-    /// Command and arguments; defaults to `/bin/sh`
+    /// Command and arguments; `exec` defaults to `/bin/sh`, and `run` to the service's command
     #[arg(trailing_var_arg = true, value_name = "COMMAND")]
     pub words: Vec<String>,
 }

@@ -14,6 +14,9 @@ Examples:
 pub struct ReplicaStopArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
+    /// Further services or replicas
+    #[arg(index = 2, value_name = "MORE", value_parser = super::target)]
+    pub more: Vec<smr_model::ObjectRef>,
     /// Show this text to the visitors of its routes, until `start`
     #[arg(long, value_name = "TEXT")]
     pub message: Option<String>,
@@ -30,6 +33,9 @@ pub struct ReplicaStopArgs {
 pub struct ReplicaStartArgs {
     #[command(flatten)]
     pub replica: ReplicaArg,
+    /// Further services or replicas
+    #[arg(index = 2, value_name = "MORE", value_parser = super::target)]
+    pub more: Vec<smr_model::ObjectRef>,
     #[command(flatten)]
     pub waiting: WaitArgs,
 }

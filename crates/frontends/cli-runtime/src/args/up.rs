@@ -13,7 +13,7 @@ const FILE_HELP: &str = "Compose files, with or without `-f`; by default those o
     mut_arg("sources", |it| it.value_name("FILE").help(FILE_HELP)),
     mut_arg("timeout", |it| it.requires(Resettable::Reset)),
     mut_arg("wait", |it| it.hide(true)),
-    after_help = "This is `smrctl apply . --build --wait --remove-orphans`. With FILE, it removes orphans only if you ask."
+    after_help = "This is `smrctl apply . --build --wait --remove-orphans`, and also starts stopped services. With FILE, it removes orphans only if you ask."
 )]
 pub struct UpArgs {
     #[command(flatten)]

@@ -111,7 +111,7 @@ pub(super) fn print_orphans(
     settings: &Settings,
     body: &Body,
     response: &ApplyResponse,
-    is_dry_run: bool,
+    args: &ApplyArgs,
 ) {
     let is_leaving = |key: &ObjectKey| {
         response.removed.contains(key)
@@ -121,7 +121,7 @@ pub(super) fn print_orphans(
     for key in
         response.removed.iter().filter(|key| response.services.iter().all(|it| it.key != **key))
     {
-        let verb = if is_dry_run { "would be removed" } else { "removed" };
+        let verb = if args.dry_run { "would be removed" } else { "removed" };
         let line = format!("{key}: {verb} because it is no longer in the project");
         settings.printer.note(reword(&line, &response.releases));
     }
@@ -134,7 +134,13 @@ pub(super) fn print_orphans(
             settings.printer.note(format_args!(
                 "note: `{name}` stays although its profile is not active; `smrctl remove {name}` removes it"
             ));
-        } else if !is_leaving(key) {
+        } else if is_leaving(key) {
+            // The plan has it.
+        } else if super::is_further_file(&args.source) {
+            settings
+                .printer
+                .note(format_args!("note: `{name}` is not in this file, and keeps running"));
+        } else {
             settings.printer.note(format_args!(
                 "warning: `{name}` is no longer in the project but is still running; use `--remove-orphans` to remove it"
             ));

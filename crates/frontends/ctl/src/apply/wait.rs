@@ -34,14 +34,19 @@ pub(super) async fn run(
     };
 
     // Only a project that this apply has created entirely may be removed to cancel it.
-    let mut services = response.results.iter().filter(|result| result.key.kind == Kind::Containers);
-    let is_new = response.left.is_empty() && services.all(|it| it.action == ApplyAction::Created);
-    let cancel = if is_new { "remove" } else { "rollback" };
+    let services = || response.results.iter().filter(|result| result.key.kind == Kind::Containers);
+    let is_new = response.left.is_empty() && services().all(|it| it.action == ApplyAction::Created);
+    let can_return = services().any(|it| it.action == ApplyAction::Updated);
 
     for project in body.projects().split(',') {
+        let cancel = match (is_new, can_return) {
+            (true, _) => format!("`smrctl remove {project}`"),
+            (false, true) => format!("`smrctl rollback {project}`"),
+            (false, false) => "releasing the earlier file".to_owned(),
+        };
         settings.printer.note(format_args!(
             "note: the release continues in the cluster; `smrctl rollout status {project} --wait` follows it, and \
-             `smrctl {cancel} {project}` cancels it"
+             {cancel} cancels it"
         ));
     }
     Err(error)
@@ -67,11 +72,14 @@ async fn until_served(
     // New objects have no rollout.
     let existing = all().filter(|result| result.action != ApplyAction::Created);
     let existing: Vec<_> = existing.map(|result| (result.key.clone(), result.generation)).collect();
-    let wait = ReadinessWait::new(all().map(|result| (result.key.clone(), result.generation)))
+    let mut wait = ReadinessWait::new(all().map(|result| (result.key.clone(), result.generation)))
         .monitoring(written(), monitor)
         .of_releases(response.releases.clone(), body.project.is_some())
         .in_project_words()
         .with_replica_lines(args.verbose);
+    if args.starts_stopped {
+        wait.started = super::stopped::start(settings, client, &wait, remaining()).await?;
+    }
     waiting::ready(settings, client, wait, &existing, remaining()).await?;
 
     for key in applied.iter().filter(|key| key.kind == Kind::Gitops) {

@@ -342,6 +342,18 @@ fn is_final(reason: &Reason, stuck: Duration) -> bool {
 }
 
 fn refusal(service: &ObjectKey, reason: &Reason) -> ApiError {
+    // That reason names the temporary replica, and a command that needs it.
+    if reason.code == ReasonCode::EmptyStart {
+        let name = service.service();
+        let message = format!(
+            "with these files, `{name}` would get an empty volume in the place of its data"
+        );
+        let hint = format!(
+            "`smrctl diff` shows how they differ; `smrctl run {name}` copies the deployed service"
+        );
+        return ApiError::new(Code::Conflict, message).hint(hint);
+    }
+
     let message =
         format!("cannot run a command in `{}/{}`: {}", service.group, service.name, reason.message);
     ApiError::new(Code::Conflict, message).hint(if is_about_image(reason) {
@@ -377,5 +389,13 @@ mod tests {
         let service = ObjectKey::new(Kind::Containers, "shop", "web");
         let error = Error::from(refusal(&service, &Reason::new(ReasonCode::ImageMissing, "gone")));
         assert!(error.hint().unwrap().contains("`--build`"));
+    }
+
+    #[test]
+    fn an_empty_volume_is_explained_without_the_temporary_replica() {
+        let service = ObjectKey::new(Kind::Containers, "shop", "db");
+        let reason = Reason::new(ReasonCode::EmptyStart, "`shop/shop-db-run-2f3efb-1` has started");
+        let report = Error::from(refusal(&service, &reason)).report();
+        assert!(report.contains("`smrctl run shop/db`") && !report.contains("2f3efb"), "{report}");
     }
 }

@@ -319,6 +319,7 @@ fn apply_again(args: RemoveArgs) -> ApplyArgs {
             variables: args.variables,
             flag: FileFlag { filename: 0 },
         },
+        starts_stopped: false,
         build: None,
         builds_from: None,
         backup: false,

@@ -10,16 +10,18 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{ReplicaKey, ReplicaState, ReplicaStatus, docker_names::GROUP};
+use smr_model::{ObjectRef, ReplicaKey, ReplicaState, ReplicaStatus, docker_names::GROUP};
 use smr_wire::{LineKind, LinesQuery, LogLine, LogScope, ReplicaQuery};
 
 use crate::{DONE, object_key, projects, replica};
 
 /// The replicas that an argument means.
+#[derive(Default)]
 struct Selection {
     of: BTreeSet<String>,
     /// The names of those that exist.
     names: BTreeMap<ReplicaKey, String>,
+    /// Whether it is a project, or several arguments. Each line then names its replica.
     is_project: bool,
     /// Why some of them have no lines.
     notes: BTreeSet<String>,
@@ -28,9 +30,9 @@ struct Selection {
 async fn select(
     settings: &Settings,
     client: &Client,
+    resource: &ObjectRef,
     args: &LogsArgs,
 ) -> Result<Option<Selection>, Error> {
-    let resource = &args.replica.replica;
     let query = ReplicaQuery {
         group: resource.group.clone().filter(|_| !resource.is_kind_implied),
         name: None,
@@ -88,6 +90,35 @@ async fn select(
     Ok((!of.is_empty()).then_some(Selection { of, names, is_project, notes }))
 }
 
+/// Joins the selections of all arguments.
+async fn select_all(
+    settings: &Settings,
+    client: &Client,
+    args: &LogsArgs,
+) -> Result<Option<Selection>, Error> {
+    if args.more.is_empty() {
+        return select(settings, client, &args.replica.replica, args).await;
+    }
+
+    let mut all = Selection { is_project: true, ..Selection::default() };
+    for resource in std::iter::once(&args.replica.replica).chain(&args.more) {
+        let Some(Selection { of, names, notes, .. }) =
+            select(settings, client, resource, args).await?
+        else {
+            // This says what is wrong with the name, if anything is.
+            replica::resolve_replica(settings, resource).await?;
+            return Err(Error::usage(
+                "this node cannot merge logs",
+                "name one service, or ask a manager",
+            ));
+        };
+        all.of.extend(of);
+        all.names.extend(names);
+        all.notes.extend(notes);
+    }
+    Ok(Some(all))
+}
+
 fn shown_name(replica: &ReplicaStatus) -> String {
     if replica.key.group == GROUP && !replica.docker_name.is_empty() {
         replica.docker_name.clone()
@@ -112,7 +143,8 @@ pub(super) async fn print(settings: &Settings, args: &LogsArgs) -> Result<Option
     crate::replica_name(settings, &args.replica.replica)?;
     // Logs matter most when the cluster has no quorum.
     let client = settings.client()?.with_stale_reads(true);
-    let Some(Selection { of, names, is_project, notes }) = select(settings, &client, args).await?
+    let Some(Selection { of, names, is_project, notes }) =
+        select_all(settings, &client, args).await?
     else {
         return Ok(None);
     };

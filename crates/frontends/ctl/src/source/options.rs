@@ -32,6 +32,8 @@ pub(crate) struct ReadOptions {
     pub known_warnings: Option<PathBuf>,
     /// Whether warnings do not matter, because the files only identify a project.
     pub is_quiet: bool,
+    /// `--group`, which selects a project in other commands.
+    group: Option<String>,
     /// The cluster whose stored variables Compose projects get.
     cluster: Option<Client>,
 }
@@ -60,6 +62,7 @@ impl ReadOptions {
             },
             known_warnings: None,
             is_quiet: false,
+            group: settings.only_group.clone(),
             cluster: None,
         })
     }
@@ -73,8 +76,31 @@ impl ReadOptions {
         Ok(Self { cluster: settings.client().ok(), ..Self::new(settings, variables)? })
     }
 
-    /// Calls `read`, and again with the stored variables if it has found the name of a Compose project.
+    /// Calls `read`, and refuses a project other than the one in `--group`: `down -g staging` must not remove
+    /// production.
     pub(super) async fn load(
+        &self,
+        compose: &ComposeOptions,
+        read: impl Fn(&ComposeOptions) -> Result<LoadedSources, smr_pack::Error>,
+    ) -> Result<LoadedSources, Error> {
+        let loaded = self.load_with_variables(compose, read).await?;
+        let project = loaded.sources.iter().map(|it| &it.project).find(|name| !name.is_empty());
+
+        match self.group.as_ref().zip(project) {
+            Some((group, project)) if *group != smr_model::project_group(project) => {
+                Err(Error::usage(
+                    format!(
+                        "the files are those of the project `{project}`, which `--group` does not change"
+                    ),
+                    format!("write `-p {group}` instead"),
+                ))
+            }
+            _ => Ok(loaded),
+        }
+    }
+
+    /// Calls `read`, and again with the stored variables if it has found the name of a Compose project.
+    async fn load_with_variables(
         &self,
         compose: &ComposeOptions,
         read: impl Fn(&ComposeOptions) -> Result<LoadedSources, smr_pack::Error>,

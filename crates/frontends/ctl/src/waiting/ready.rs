@@ -20,7 +20,7 @@ use super::{
     step_output::StepOutput,
     verdicts::{Ending, Verdicts, broken_error, held, stop_error},
 };
-use crate::wait_state::ReadinessWait;
+use crate::wait_state::{Occasion, ReadinessWait};
 
 /// The limits for the log that is shown after a failure.
 const LOG_LINES: u64 = 20;
@@ -211,7 +211,7 @@ async fn explain_failure(
     }
 
     if replica.state == ReplicaState::Failed && wait.is_new_step(replica) {
-        let step = replica.key.object().short();
+        let step = replica.key.service();
         printer.note(format_args!(
             "note: the new release has not started; `smrctl run {step} -- COMMAND` has the new image, \
              and the next apply repeats the step"
@@ -239,6 +239,10 @@ fn print_outcome(printer: Printer, wait: &ReadinessWait, outcome: WaitOutcome, s
             let stopped = stopped.join(", ");
             match wait.releases() {
                 _ if !stopped.is_empty() => format!("\nStill stopped, and so not tried: {stopped}"),
+                _ if wait.occasion == Occasion::Adjustment => {
+                    let names: Vec<_> = wait.wanted.keys().map(|it| wait.label(it)).collect();
+                    format!("{} is ready after {elapsed}", names.join(", "))
+                }
                 [only] if has_changed => format!("\nRelease {} is ready after {elapsed}", only.number),
                 _ => format!("All services are ready after {elapsed}"),
             }

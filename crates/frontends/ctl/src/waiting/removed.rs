@@ -20,7 +20,8 @@ pub(crate) enum DownNodes {
     Await,
 }
 
-/// Waits for the deleted objects, and for those that the leader has `pruned` with them.
+/// Waits for the deleted objects, and for those that the leader has `pruned` with them. Returns whether
+/// it has skipped no replica.
 pub(crate) async fn removed(
     settings: &Settings,
     client: &Client,
@@ -28,7 +29,7 @@ pub(crate) async fn removed(
     pruned: Vec<ObjectKey>,
     limit: Duration,
     down_nodes: DownNodes,
-) -> Result<(), Error> {
+) -> Result<bool, Error> {
     let deleted = responses
         .iter()
         .flat_map(|response| response.deleted.iter().map(|key| (key, response.revision)));
@@ -45,10 +46,11 @@ pub(crate) async fn removed(
 
     match outcome {
         Ok(skipped) => {
-            for line in skipped? {
+            let skipped = skipped?;
+            for line in &skipped {
                 settings.printer.note(format_args!("warning: {line}"));
             }
-            Ok(())
+            Ok(skipped.is_empty())
         }
         Err(_) => {
             Err(Error::WaitTimeout { what: "gone".to_owned(), seconds: limit.as_secs(), missing })

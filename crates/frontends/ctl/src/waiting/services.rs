@@ -9,7 +9,7 @@ use smr_model::{
 };
 use smr_wire::ServiceVerdict;
 
-use crate::wait_state::{ReadinessWait, serving};
+use crate::wait_state::{Occasion, ReadinessWait, serving};
 
 /// How long something holds up a service before a log says so. Most waits end sooner.
 const NOTABLE_AFTER: SignedDuration = SignedDuration::from_secs(2);
@@ -57,12 +57,22 @@ impl Board {
         let replicas = wait.current_by_service();
         let mut news = Vec::new();
 
-        for verdict @ ServiceVerdict { key, .. } in verdicts {
+        // Single replicas have verdicts of their own. The line shows the first that is not ready.
+        let mut by_service: BTreeMap<&ObjectKey, &ServiceVerdict> = BTreeMap::new();
+        for verdict in verdicts {
+            let shown = by_service.entry(&verdict.key).or_insert(verdict);
+            if shown.status.state == ReleaseState::Ready {
+                *shown = verdict;
+            }
+        }
+
+        for (key, verdict) in by_service {
             let Some(target) = wait.wanted.get(key) else { continue };
             let before = self.rows.get(key);
             // A rollback stores its steps as completed.
             let is_rollback = wait.release_of(&key.group).is_some_and(|it| it.restores.is_some());
-            let is_idle = !target.is_changed && verdict.status.state.is_up() && before.is_none();
+            let is_touched = target.is_changed || wait.started.iter().any(|it| it.object() == *key);
+            let is_idle = !is_touched && verdict.status.state.is_up() && before.is_none();
             if is_idle || (is_rollback && wait.is_step(key)) {
                 continue;
             }
@@ -221,9 +231,11 @@ pub(super) fn failure(
     let updated: Vec<String> =
         verdicts.iter().filter(is_updated).map(|it| wait.label(&it.key)).collect();
     let service = wait.label(&failed.key);
+    let is_release =
+        wait.occasion != Occasion::Adjustment && wait.wanted.values().any(|it| it.is_changed);
 
     let message = match previous {
-        _ if !wait.wanted.values().any(|it| it.is_changed) => format!("{service} has failed"),
+        _ if !is_release => format!("{service} has failed"),
         _ if is_down => {
             format!("release {release} has failed, and nothing serves in place of {service}")
         }
@@ -236,9 +248,16 @@ pub(super) fn failure(
             updated.join(", ")
         ),
     };
-    let hint = match previous {
-        Some(_) => format!("fix it and run `smrctl up`, or run `smrctl rollback {group}`"),
-        None => format!("fix it and run `smrctl up`; `smrctl logs {group}` shows all output"),
+
+    // A release that has only added services, as a rename does, leaves a rollback nothing to return to.
+    let only_adds =
+        history.iter().any(|it| it.number == release && it.changed.is_subset(&it.created));
+    let fix =
+        if wait.occasion == Occasion::Sync { "commit a fix" } else { "fix it and run `smrctl up`" };
+    let hint = if is_release && previous.is_some() && !only_adds {
+        format!("{fix}, or run `smrctl rollback {group}`")
+    } else {
+        format!("{fix}; `smrctl logs {group}` shows all output")
     };
     Error::ReleaseFailed { message, hint }
 }
@@ -308,5 +327,29 @@ mod tests {
         assert!(message(&[], true, &history).ends_with("nothing serves in place of web"));
         let worker = [verdict("worker", ReleaseState::Ready, "")];
         assert!(message(&worker, false, &history).ends_with("in worker, and release 6 elsewhere"));
+    }
+
+    #[test]
+    fn a_rollback_is_advised_only_where_it_has_something_to_return_to() {
+        let advises_rollback = |wait: &ReadinessWait, created: &[&str]| {
+            let created = created.iter().map(|name| (*name).to_owned()).collect();
+            let changed = ["web".to_owned()].into();
+            let history = [
+                ProjectRelease { number: 8, changed, created, ..ProjectRelease::default() },
+                ProjectRelease {
+                    number: 7,
+                    status: ReleaseState::Ready.into(),
+                    ..ProjectRelease::default()
+                },
+            ];
+            let failed = verdict("web", ReleaseState::Failed, "");
+            failure(wait, &[], &failed, false, &history).report().contains("smrctl rollback")
+        };
+
+        let mut wait = wait();
+        assert!(advises_rollback(&wait, &[]));
+        assert!(!advises_rollback(&wait, &["web"]), "a rename");
+        wait.occasion = Occasion::Adjustment;
+        assert!(!advises_rollback(&wait, &[]), "it would undo a release that has worked");
     }
 }

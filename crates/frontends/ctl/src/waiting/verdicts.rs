@@ -230,7 +230,8 @@ pub(super) fn broken_error(replicas: &[BrokenReplica], reword: impl Fn(&str) -> 
     Error::ReplicasFailed { failed: lines.collect() }
 }
 
-fn has_stopped(state: ReleaseState) -> bool {
+/// Returns whether a release cannot go on without a user.
+pub(crate) fn has_stopped(state: ReleaseState) -> bool {
     match state {
         ReleaseState::Failed
         | ReleaseState::Paused

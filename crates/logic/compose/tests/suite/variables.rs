@@ -157,3 +157,18 @@ fn a_secret_url_of_uncloud_is_refused() {
     }
     assert_eq!(errors("{A: '${A:-secret://a}'}"), "");
 }
+
+#[test]
+fn a_removal_needs_a_required_variable_only_where_it_names_an_object() {
+    let errors = |text: &str, is_removal| {
+        read(&[("compose.yaml", text)], &Options { is_removal, ..options(&[]) }).errors
+    };
+
+    let web = "services: {web: {image: '${IMAGE:?}', ports: ['${PORT:?}:80'], environment: ['A=${A:?}']}}";
+    assert_eq!(errors(web, true), "");
+    assert!(errors(web, false).contains("`IMAGE` is required"));
+
+    for more in ["name: shop-${STAGE:?}", "volumes: {data: {name: '${STAGE:?}'}}"] {
+        assert!(errors(&format!("{web}\n{more}"), true).contains("`STAGE` is required"), "{more}");
+    }
+}

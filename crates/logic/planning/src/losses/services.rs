@@ -11,12 +11,13 @@ use super::parts;
 use crate::Planner;
 
 impl Planner<'_> {
-    /// `fields` also has what changes outside of the definition.
+    /// `fields` also has what changes outside of the definition. Most rollbacks `skip_canary`.
     pub(crate) fn changed_service(
         &self,
         old: &Definition,
         new: &Definition,
         fields: &[FieldChange],
+        skip_canary: bool,
     ) -> ChangedService {
         let key = new.key();
         let changes = parts::with_inputs(parts::changes(old, new), fields);
@@ -30,7 +31,7 @@ impl Planner<'_> {
             Spec::Containers(spec, _) if !keeps_containers && new.step_of().is_none() => {
                 let first = LOCATIONS.key(ReplicaKey::new(&key.group, &key.name, 1));
                 let known = self.row(&first).ok().flatten().unwrap_or_default();
-                describe_rollout(spec, smr_reconcile::replacement_mode(spec, &known))
+                describe_rollout(spec, smr_reconcile::replacement_mode(spec, &known), skip_canary)
             }
             _ => String::new(),
         };
@@ -38,13 +39,13 @@ impl Planner<'_> {
     }
 }
 
-fn describe_rollout(spec: &ContainersSpec, order: UpdateOrder) -> String {
+fn describe_rollout(spec: &ContainersSpec, order: UpdateOrder, skip_canary: bool) -> String {
     let count = spec.replica_count();
     let policy = spec.update.clone().unwrap_or_default();
 
     if count == 0 || spec.schedule.is_some() {
         String::new()
-    } else if let Some(canary @ 1..) = policy.canary.filter(|it| *it < count) {
+    } else if let Some(canary @ 1..) = policy.canary.filter(|it| *it < count && !skip_canary) {
         format!("{canary} of {count} replicas, as a canary")
     } else if count > 1 {
         match policy.parallelism.unwrap_or(1) {

@@ -21,22 +21,12 @@ use crate::{
 pub struct ProjectData {
     /// The mounted directories by group.
     pub(crate) directories: BTreeMap<String, ProjectDirectories>,
-    /// The paths, as written, of those that become a new volume without any files.
-    starting_empty: BTreeSet<String>,
+    /// The mounts of those that become a new volume without any files.
+    pub(crate) starting_empty: Vec<DirectoryMount>,
+    /// The `container_name` of each new service whose container gets a generated name instead.
+    pub(crate) unused_names: BTreeMap<ObjectKey, String>,
     /// Where a service does not get what its file suggests.
     pub warnings: Vec<Warning>,
-}
-
-impl ProjectData {
-    /// Says that directories start empty. On a server that has run the project with Compose, they have its data.
-    pub(crate) fn empty_start_warning(&self) -> Option<Warning> {
-        let paths: Vec<_> = self.starting_empty.iter().map(|path| format!("`{path}`")).collect();
-        let message = format!(
-            "a new volume starts empty for {}, and no directory of a server is used; to use one, apply the project on that server",
-            paths.join(", ")
-        );
-        (!paths.is_empty()).then_some(Warning { message })
-    }
 }
 
 /// Returns the names of a project's volumes whose driver may provide them on several nodes.
@@ -67,7 +57,7 @@ impl Planner<'_> {
         data.warnings.extend(self.defend_own_names(definitions, is_service)?);
         data.warnings.extend(self.fit_to_hosts(definitions, is_service, is_moving_here)?);
 
-        data.warnings.extend(self.name_containers(definitions, taken_over)?);
+        data.unused_names = self.name_containers(definitions, taken_over)?;
         self.keep_on_old_nodes(definitions, taken_over, is_moving_here)?;
         Ok(data)
     }
@@ -180,7 +170,8 @@ impl Planner<'_> {
             }
 
             data.warnings.extend(reused.warnings.into_iter().map(|message| Warning { message }));
-            data.starting_empty.extend(reused.starting_empty);
+            let empty = mounts.iter().filter(|it| reused.starting_empty.contains(&it.written));
+            data.starting_empty.extend(empty.map(|it| (*it).clone()));
             data.directories.insert(group.clone(), reused.directories);
         }
         Ok(data)

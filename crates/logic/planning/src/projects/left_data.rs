@@ -12,7 +12,7 @@ use smr_model::{
 use smr_reconcile::{Start, image_volume, is_mounted_by, pinning_volumes};
 use smr_takeover::Refusal;
 
-use crate::{Error, Planner};
+use crate::{ApplyRequest, Error, Planner};
 
 /// Returns whether the file asks for replicas on several nodes, each with its own data.
 fn is_spread_on_purpose(spec: &ContainersSpec) -> bool {
@@ -153,6 +153,30 @@ impl Planner<'_> {
         let hint =
             format!("allow that node, or move the data first: `smrctl volume move {service} NODE`");
         Err(vec![Refusal::new(message, hint)].into())
+    }
+
+    /// Returns those of the `omitted` services that the request may have renamed. A further file cannot
+    /// rename a service that stays, and that was never released with one of its own.
+    pub(crate) fn possibly_renamed<'k>(
+        &self,
+        request: &ApplyRequest,
+        omitted: &BTreeSet<&'k ObjectKey>,
+        leaving: &BTreeSet<ObjectKey>,
+    ) -> Result<BTreeSet<&'k ObjectKey>, Error> {
+        let mut keys = omitted.clone();
+        let Some(first) = keys.first().filter(|_| request.compose.is_further_file) else {
+            return Ok(keys);
+        };
+
+        let own = request.definitions.iter().filter(|it| it.kind() == smr_model::Kind::Containers);
+        let own: Vec<&String> = own.map(|it| &it.meta.name).collect();
+        let mut releases = self.release_records(&first.group)?.0;
+        releases.retain(|it| own.iter().any(|name| it.services.contains_key(*name)));
+
+        keys.retain(|key| {
+            leaving.contains(*key) || releases.iter().any(|it| it.services.contains_key(&key.name))
+        });
+        Ok(keys)
     }
 
     /// Refuses a new service that looks like one of the `omitted` under another name, if it would not

@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 
 use smr_keyspace::{OBJECTS, PAST_RELEASES, RELEASES};
-use smr_model::{DEFAULT_PREFIX, Kind, ObjectKey, ProjectRelease, annotations::SWARM_ID};
+use smr_model::{
+    DEFAULT_PREFIX, Kind, ObjectKey, ProjectRelease, ReleaseState, annotations::SWARM_ID,
+};
 use smr_state::Revision;
 
 use crate::{Error, Planner};
@@ -53,6 +55,43 @@ impl Records {
             "the data stays as it is; `smrctl volume restore {group} --snapshot {backup}` returns it to \
              before release {number}"
         ))
+    }
+
+    /// A removal erases a service with its secrets, so nothing can bring it back. The earlier code would run
+    /// without it, and after an apply that has only removed, the one before that would be undone.
+    fn refuse_across_removal(&self, group: &str, changes: &[LastChange]) -> Result<(), Error> {
+        // A release that has not become ready has removed nothing.
+        let is_ready =
+            |it: &ProjectRelease| it.changed.is_empty() || it.status.state == ReleaseState::Ready;
+        let [last, earlier @ ..] = &self.0[..] else { return Ok(()) };
+        let is_superseded = |it: &LastChange| {
+            last.services.get(&it.key.name).is_some_and(|released| *released < it.generation)
+        };
+        if !is_ready(last) || !last.rollbacks.is_empty() || changes.iter().any(is_superseded) {
+            return Ok(());
+        }
+
+        let good = earlier.iter().find(|it| it.status.state != ReleaseState::Failed);
+        let Some(good) = good else { return Ok(()) };
+        let is_gone = |name: &&String| {
+            !good.steps.contains(*name)
+                && !last.services.contains_key(*name)
+                && changes.iter().all(|it| it.key.name != **name)
+        };
+        let Some(gone) = good.services.keys().find(is_gone) else { return Ok(()) };
+
+        let updated = last.changed.difference(&last.created).filter(|it| !last.steps.contains(*it));
+        let updated: Vec<String> = updated.map(|name| format!("{group}/{name}")).collect();
+        let problem = format!(
+            "release {} has removed `{group}/{gone}`, which a rollback cannot bring back",
+            last.number
+        );
+        let mut hint = "nothing was changed; deploy the earlier file".to_owned();
+        if !updated.is_empty() {
+            hint =
+                format!("{hint}, or go back without it: `smrctl rollback {}`", updated.join(" "));
+        }
+        Err(Error::Rollback { problem, hint })
     }
 
     /// Returns the changes of the newest release that has any, unless a change without a record came later.
@@ -105,7 +144,9 @@ impl Planner<'_> {
         notes: &mut Vec<String>,
     ) -> Result<Vec<ObjectKey>, Error> {
         let all = self.last_changes(group)?;
-        let recorded = self.release_records(group)?.last_apply(&all);
+        let records = self.release_records(group)?;
+        records.refuse_across_removal(group, &all)?;
+        let recorded = records.last_apply(&all);
         let mut changes = recorded.unwrap_or_else(|| infer_last_apply(&all));
 
         // A step returns with its service, unless it has changed alone.
@@ -129,7 +170,10 @@ impl Planner<'_> {
         let listed = self.project(group)?.objects;
         for key in listed.iter().filter(|it| it.kind == Kind::Containers) {
             if !self.has_row(&OBJECTS.key(key))? {
-                notes.push(format!("`{key}` was removed, and is not restored; apply the earlier file to get it back"));
+                notes.push(format!(
+                    "`{}` was removed, and is not restored; apply the earlier file to get it back",
+                    key.service()
+                ));
             }
         }
 
@@ -137,7 +181,7 @@ impl Planner<'_> {
         if changes.iter().all(|change| change.is_rolled_back || change.is_first) {
             let before = |it: &&LastChange| (it.key.name.clone(), it.generation.saturating_sub(1));
             let returned_to: Vec<_> = changes.iter().map(before).collect();
-            notes.extend(self.release_records(group)?.backup_note(group, &returned_to));
+            notes.extend(records.backup_note(group, &returned_to));
         }
 
         let mut returning = Vec::new();

@@ -227,6 +227,10 @@ fn update(spec: &ContainersSpec, policy: &UpdatePolicy, root: &str, problems: &m
                 format!("{canary} exceeds the number of replicas ({})", spec.replica_count());
             problems.error(format!("{root}.canary"), message, "");
         }
+        Some(canary) if canary == spec.replica_count() && !global => {
+            let message = "leaves no other replica, so a release goes to all without approval";
+            problems.warning(format!("{root}.canary"), message, "add a replica, or remove it");
+        }
         _ => {}
     }
 }
