@@ -245,7 +245,13 @@ impl<'a> Search<'a> {
             if letters.len() >= MIN_INPUT {
                 let quoted =
                     self.letters.match_indices(&letters).map(|(at, it)| span(at, it.len()));
-                found.extend(quoted.filter(|it| letters.len() >= FRAGMENT || is_word(it)));
+                // Quoting adds no dots, so `1000` is not in the address `10.0.0.1`.
+                let has_new_dots =
+                    |it: &Range<usize>| !part.contains('.') && bytes[it.clone()].contains(&b'.');
+                found
+                    .extend(quoted.filter(|it| {
+                        letters.len() >= FRAGMENT || is_word(it) && !has_new_dots(it)
+                    }));
             }
             // Output may be cut off in the middle of a value.
             let start = letters.as_bytes().get(..FRAGMENT).and_then(|it| self.fragments.get(it));
@@ -326,6 +332,7 @@ mod tests {
             (false, "correcthorsebattery", "output: correcthorse...", "output: ******..."),
             (false, "echo denied; mysql -ps3cret", "denied: s3cret", "denied: ******"),
             (false, "serve", "the server is down", "the server is down"),
+            (false, "1000", "1000: Dst: 10.10.0.0/16", "******: Dst: 10.10.0.0/16"),
             (false, "shop", "shop-db-1 refuses shop", "shop-db-1 refuses ******"),
             (false, "пароль", "é пароль é", "é ****** é"),
         ] {
