@@ -12,7 +12,7 @@ use std::{
 use ipnet::IpNet;
 use smr_engine::{Container, ContainerEngine};
 use smr_model::EngineState;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 
 use crate::network::{CLUSTER, NodeNetwork};
 
@@ -37,8 +37,8 @@ pub trait RouteInstaller: Send + Sync {
     /// Installs routes idempotently. Returns one result per route, in order.
     async fn ensure(&self, routes: Vec<RequiredRoute>) -> Vec<Result<(), String>>;
 
-    /// Removes routes, as far as they exist.
-    async fn remove(&self, _routes: Vec<RequiredRoute>) {}
+    /// Removes all installed routes from the container with this init process and address.
+    async fn remove_all(&self, _process: u32, _address: IpAddr) {}
 
     /// Replaces the list of current route problems, one message each.
     fn set_problems(&self, problems: Vec<String>);
@@ -49,6 +49,8 @@ pub(crate) struct ContainerRoutes {
     interior: Option<Arc<dyn RouteInstaller>>,
     network: watch::Receiver<NodeNetwork>,
     state: Mutex<State>,
+    /// Read while routes are being installed, so that [`suspend`](Self::suspend) can wait for them.
+    installing: RwLock<()>,
 }
 
 #[derive(Default)]
@@ -60,6 +62,8 @@ struct State {
     /// that call's routes may be stale and are not recorded.
     in_progress: BTreeMap<String, u64>,
     calls: u64,
+    /// The ids of the containers that are joining a network, and must get no routes meanwhile.
+    suspended: BTreeSet<String>,
 }
 
 impl ContainerRoutes {
@@ -67,7 +71,12 @@ impl ContainerRoutes {
         installer: Option<Arc<dyn RouteInstaller>>,
         network: watch::Receiver<NodeNetwork>,
     ) -> Self {
-        Self { interior: installer, network, state: Mutex::default() }
+        Self {
+            interior: installer,
+            network,
+            state: Mutex::default(),
+            installing: RwLock::default(),
+        }
     }
 
     /// Installs the routes of a newly started container.
@@ -75,13 +84,26 @@ impl ContainerRoutes {
         self.ensure(std::slice::from_ref(container)).await;
     }
 
-    /// Removes the routes of a container that is about to join a network. The engine refuses an
-    /// address that an existing route covers, and the route of `cluster` covers all overlay networks.
+    /// Keeps a container that is about to join a network without routes, until [`resume`](Self::resume).
+    ///
+    /// The engine refuses an address that an existing route covers, and the route of `cluster` covers all
+    /// overlay networks. A container may also have routes that it needed only before it left a network.
     pub(crate) async fn suspend(&self, container: &Container) {
-        let routes = ways(container, &self.network.borrow());
-        if let Some(installer) = self.interior.as_ref().filter(|_| !routes.is_empty()) {
-            installer.remove(routes).await;
+        let Some(installer) = &self.interior else { return };
+        self.state().suspended.insert(container.id.clone());
+        drop(self.installing.write().await);
+
+        // Routes need a gateway, and the entry of a failed join has none.
+        let address = container.gateways.keys().find_map(|it| container.addresses.get(it));
+        if let Some((process, address)) = container.pid.zip(address) {
+            installer.remove_all(process, *address).await;
         }
+    }
+
+    /// Allows routes again after a container's update, which may have removed those that it had.
+    pub(crate) fn resume(&self, id: &str) {
+        self.forget(id);
+        self.state().suspended.remove(id);
     }
 
     /// Reinstalls, in the background, the routes of a container that another client may have
@@ -146,8 +168,10 @@ impl ContainerRoutes {
 
     async fn ensure(&self, containers: &[Container]) {
         let Some(installer) = &self.interior else { return };
+        let _installing = self.installing.read().await;
         let wanted: Vec<(&Container, Vec<RequiredRoute>)> = containers
             .iter()
+            .filter(|container| !self.state().suspended.contains(&container.id))
             .map(|container| (container, self.missing(container)))
             .filter(|(_, routes)| !routes.is_empty())
             .collect();
@@ -313,6 +337,10 @@ mod tests {
             outcomes
         }
 
+        async fn remove_all(&self, process: u32, _: IpAddr) {
+            self.made.lock().unwrap().retain(|it| it.process != process);
+        }
+
         fn set_problems(&self, problems: Vec<String>) {
             *self.reported.lock().unwrap() = problems;
         }
@@ -346,6 +374,26 @@ mod tests {
         assert_eq!(made(), 2, "another start, another network");
         inside.forget("1");
         inside.started(&again).await;
+        assert_eq!(made(), 3);
+    }
+
+    #[tokio::test]
+    async fn a_container_has_no_routes_while_it_joins_a_network_again() {
+        let recorder = Arc::new(Recorder::default());
+        let (_facts, network) = watch::channel(node());
+        let installer: Arc<dyn RouteInstaller> = Arc::<Recorder>::clone(&recorder);
+        let inside = ContainerRoutes::new(Some(installer), network);
+        let both = container(&[CLUSTER, ("back", "10.10.128.5", "10.10.128.1")]);
+        let made = || recorder.made.lock().unwrap().len();
+        inside.started(&both).await;
+
+        inside.suspend(&container(&[CLUSTER])).await;
+        assert_eq!(made(), 0, "it needs none on one network, but had kept them");
+        inside.forget("1");
+        inside.started(&both).await;
+        assert_eq!(made(), 0, "the event of one join must not block the next");
+        inside.resume("1");
+        inside.started(&both).await;
         assert_eq!(made(), 3);
     }
 

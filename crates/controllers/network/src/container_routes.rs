@@ -1,9 +1,9 @@
 //! Adds routes inside containers at the agent's request.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use smr_agent::RequiredRoute;
-use smr_host_net::container_routes::{ContainerRoute, ensure, remove};
+use smr_host_net::container_routes::{ContainerRoute, ensure, remove_all};
 
 use crate::{error_chain::error_chain, status::NetworkShared};
 
@@ -19,13 +19,9 @@ impl smr_agent::RouteInstaller for ContainerRouteInstaller {
         outcomes.into_iter().map(|it| it.map_err(|error| error_chain(&error))).collect()
     }
 
-    async fn remove(&self, requests: Vec<RequiredRoute>) {
-        for error in remove(requests.into_iter().map(route).collect())
-            .await
-            .into_iter()
-            .filter_map(Result::err)
-        {
-            tracing::debug!(error = %error_chain(&error), "a route in a container was not removed");
+    async fn remove_all(&self, process: u32, address: IpAddr) {
+        if let Err(error) = remove_all(process, address).await {
+            tracing::debug!(error = %error_chain(&error), "the routes in a container were not removed");
         }
     }
 

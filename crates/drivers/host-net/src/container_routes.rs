@@ -5,13 +5,13 @@
 //! nodes is misrouted. Such a container gets an explicit route to all nodes, with its overlay
 //! address as the source.
 
-use std::{collections::BTreeSet, fs::File, io, net::IpAddr, os::fd::AsFd as _};
+use std::{collections::BTreeSet, fs::File, future::ready, io, net::IpAddr, os::fd::AsFd as _};
 
-use futures_util::TryStreamExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use ipnet::IpNet;
 use rtnetlink::{
     Handle, RouteMessageBuilder,
-    packet_route::route::RouteProtocol,
+    packet_route::{AddressFamily, route::RouteProtocol},
     sys::{AsyncSocket as _, TokioSocket},
 };
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -70,34 +70,38 @@ pub enum ContainerRouteError {
 
 /// Adds or replaces routes inside containers. Returns one result per route, in order.
 pub async fn ensure(routes: Vec<ContainerRoute>) -> Vec<Result<(), ContainerRouteError>> {
-    set_all(routes, true).await
-}
-
-/// Removes routes that [`ensure`] added. Returns one result per route, in order.
-pub async fn remove(routes: Vec<ContainerRoute>) -> Vec<Result<(), ContainerRouteError>> {
-    set_all(routes, false).await
-}
-
-async fn set_all(
-    routes: Vec<ContainerRoute>,
-    is_wanted: bool,
-) -> Vec<Result<(), ContainerRouteError>> {
     let processes: Vec<u32> = routes.iter().map(|route| route.process).collect();
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    // Use a dedicated thread: one that has switched network namespaces cannot be reused.
-    let thread = std::thread::Builder::new().name("inside".to_owned());
-    let started = thread.spawn(move || {
-        let _ =
-            sender.send(routes.iter().map(|route| set_in_namespace(route, is_wanted)).collect());
-    });
-    let outcomes = match started {
-        Ok(_) => receiver.await.map_err(|_| io::ErrorKind::Other),
-        Err(error) => Err(error.kind()),
+    let add_inside = |route: &ContainerRoute| {
+        in_namespace(route.process, async |kernel| add(&kernel, route).await)
     };
+    let outcomes = on_own_thread(move || routes.iter().map(add_inside).collect()).await;
     outcomes.unwrap_or_else(|kind| {
         let failed = |process| ContainerRouteError::Enter { process, source: kind.into() };
         processes.into_iter().map(|process| Err(failed(process))).collect()
     })
+}
+
+/// Removes every route that [`ensure`] has added to a container. `process` and `address` identify it,
+/// as in a [`ContainerRoute`].
+pub async fn remove_all(process: u32, address: IpAddr) -> Result<(), ContainerRouteError> {
+    let remove = move || {
+        in_namespace(process, async |kernel| {
+            find_address(&kernel, process, address).await?;
+            remove_own_routes(&kernel).await
+        })
+    };
+    let outcome = on_own_thread(remove).await;
+    outcome.map_err(|kind| ContainerRouteError::Enter { process, source: kind.into() })?
+}
+
+/// Runs `work` on a dedicated thread: one that has switched network namespaces cannot be reused.
+async fn on_own_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, io::ErrorKind> {
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    let thread = std::thread::Builder::new().name("inside".to_owned());
+    thread.spawn(move || drop(sender.send(work()))).map_err(|error| error.kind())?;
+    receiver.await.map_err(|_| io::ErrorKind::Other)
 }
 
 /// Returns the addresses of this host, including loopback.
@@ -106,16 +110,18 @@ pub async fn own_addresses() -> Result<BTreeSet<IpAddr>, ContainerRouteError> {
     Ok(found.into_iter().map(|(_, net)| net.addr()).collect())
 }
 
-/// Moves the calling thread into the container's network namespace and adds or removes the route.
-fn set_in_namespace(route: &ContainerRoute, is_wanted: bool) -> Result<(), ContainerRouteError> {
+/// Moves the calling thread into the network namespace of a process, and runs `work` there.
+fn in_namespace(
+    process: u32,
+    work: impl AsyncFnOnce(Handle) -> Result<(), ContainerRouteError>,
+) -> Result<(), ContainerRouteError> {
     let runtime = || -> io::Result<tokio::runtime::Runtime> {
-        let network = File::open(format!("/proc/{}/ns/net", route.process))?;
+        let network = File::open(format!("/proc/{process}/ns/net"))?;
         move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
         tokio::runtime::Builder::new_current_thread().enable_all().build()
     };
-    let runtime = runtime()
-        .map_err(|source| ContainerRouteError::Enter { process: route.process, source })?;
-    runtime.block_on(with_netlink(async |kernel| set(&kernel, route, is_wanted).await))
+    let runtime = runtime().map_err(|source| ContainerRouteError::Enter { process, source })?;
+    runtime.block_on(with_netlink(work))
 }
 
 /// Runs `work` with a netlink socket, which stays bound to the calling thread's current network
@@ -133,21 +139,44 @@ async fn with_netlink<T>(
     done
 }
 
-async fn set(
+/// Returns the index of the interface that has an address, and the address with its prefix.
+async fn find_address(
     kernel: &Handle,
-    route: &ContainerRoute,
-    is_wanted: bool,
-) -> Result<(), ContainerRouteError> {
-    let ContainerRoute { process, address, range, gateway } = *route;
+    process: u32,
+    address: IpAddr,
+) -> Result<(u32, IpNet), ContainerRouteError> {
     // Stream the list: a container can give itself any number of addresses.
     let found = dump::retry(|| {
         dump::readable(kernel.address().dump().execute()).try_fold(None, move |found, message| {
             let own = read_address(&message).filter(|net| net.addr() == address);
-            std::future::ready(Ok(found.or(own.map(|net| (message.header.index, net)))))
+            ready(Ok(found.or(own.map(|net| (message.header.index, net)))))
         })
     });
     let found = found.await.map_err(|error| netlink_error("list addresses".to_owned(), error))?;
-    let (link, own) = found.ok_or(ContainerRouteError::WrongNamespace { process, address })?;
+    found.ok_or(ContainerRouteError::WrongNamespace { process, address })
+}
+
+async fn remove_own_routes(kernel: &Handle) -> Result<(), ContainerRouteError> {
+    /// A container can give itself any number of routes that look like ours.
+    const MAX_ROUTES: usize = 4096;
+
+    for family in [AddressFamily::Inet, AddressFamily::Inet6] {
+        let own = dump::collect(|| {
+            let all = dump::readable(kernel.route().dump().match_family(family).execute());
+            all.try_filter(|it| ready(it.header.protocol == RouteProtocol::from(ROUTE_PROTOCOL)))
+                .take(MAX_ROUTES)
+        });
+        for route in own.await.map_err(|error| netlink_error("list routes".to_owned(), error))? {
+            let removed = kernel.route().del(route).execute().await;
+            removed.map_err(|error| netlink_error("remove a route".to_owned(), error))?;
+        }
+    }
+    Ok(())
+}
+
+async fn add(kernel: &Handle, route: &ContainerRoute) -> Result<(), ContainerRouteError> {
+    let ContainerRoute { process, address, range, gateway } = *route;
+    let (link, own) = find_address(kernel, process, address).await?;
     // The whole range is on-link, so no route is needed.
     if own.trunc().contains(&range) {
         return Ok(());
@@ -166,10 +195,6 @@ async fn set(
         .output_interface(link)
         .protocol(RouteProtocol::from(ROUTE_PROTOCOL))
         .build();
-    if !is_wanted {
-        let action = format!("remove route `{range}` for process `{process}`");
-        return kernel.route().del(message).execute().await.map_err(|it| netlink_error(action, it));
-    }
     let added = kernel.route().replace(message).execute().await;
     added.map_err(|error| {
         netlink_error(format!("add route `{range}` for process `{process}`"), error)

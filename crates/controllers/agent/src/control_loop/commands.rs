@@ -190,12 +190,15 @@ impl ControlLoop {
                 }),
             };
 
+            if let Some(id) = started.as_ref().filter(|_| kind == ActionKind::Update) {
+                routes.resume(id);
+            }
             let is_started = matches!(outcome, Outcome::Started | Outcome::Resumed(_));
             if let Some(id) = started.filter(|_| is_started || kind == ActionKind::Update)
                 && let Some(container) = executor.inspect(&id).await
             {
                 // Install the routes before the container's address is published.
-                if kind == ActionKind::Resume || kind == ActionKind::Update {
+                if kind == ActionKind::Resume {
                     routes.forget(&id);
                 }
                 routes.started(&container).await;
@@ -296,5 +299,6 @@ impl ControlLoop {
 /// Returns whether an update to `spec` may make the container join a network.
 fn joins_network(spec: &EngineSpec, container: &Container) -> bool {
     !spec.options.network_options.is_empty()
-        || spec.networks.iter().any(|it| !container.addresses.contains_key(&it.network))
+        // A join that failed leaves an address, but no gateway.
+        || spec.networks.iter().any(|it| !container.gateways.contains_key(&it.network))
 }
