@@ -104,7 +104,16 @@ impl Surroundings {
             return predefined(&spec.network_mode).into_iter().collect();
         }
         let mut networks: Vec<_> = spec.networks.iter().map(joined).collect();
-        if networks.is_empty() {
+        // A container that has left its last network has none, until a start puts it on the default one.
+        let is_on_default = || {
+            self.networks.iter().any(|it| {
+                it.name == "bridge"
+                    && [&it.name, &it.reference.name]
+                        .iter()
+                        .any(|name| container.status.addresses.contains_key(*name))
+            })
+        };
+        if networks.is_empty() && (!container.is_standalone() || is_on_default()) {
             networks.extend(predefined("bridge"));
         }
         networks

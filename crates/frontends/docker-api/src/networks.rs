@@ -237,6 +237,12 @@ async fn inspect(call: Call, _: RelayBody) -> Reply {
         let Some(address) = container.status.addresses.get(&network.reference.name) else {
             continue;
         };
+        // The engine may keep the address of a join that failed.
+        let is_member =
+            container.spec().networks.iter().any(|it| it.name == network.reference.name);
+        if container.is_standalone() && network.object.is_some() && !is_member {
+            continue;
+        }
         shown["Containers"][&container.id] = json!({
             "Name": container.name, "EndpointID": derived_id(&format!("{}/{}", network.id, container.id)),
             "MacAddress": "", "IPv4Address": format!("{address}/{subnet_len}"), "IPv6Address": "",

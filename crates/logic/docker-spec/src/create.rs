@@ -33,7 +33,7 @@ pub use self::{
     names::{check_name, generated_name, replaced_id},
     network::RequestedNetwork,
 };
-use crate::{InvalidRequest, identity::container_key};
+use crate::{InvalidRequest, identity::container_key, stored_request};
 
 type Result<T = ()> = std::result::Result<T, InvalidRequest>;
 
@@ -118,6 +118,8 @@ impl ContainerRequest {
         if body.is_null() {
             return invalid("config cannot be empty in order to create a container");
         }
+        // What is stored must be what is read, also of two keys that differ only in case.
+        let body = &stored_request::canonical(body);
         let mut config = Fields::new("", body)?;
         let mut host = config.object("HostConfig")?;
         let mut request =

@@ -14,6 +14,7 @@ mod query;
 pub mod request;
 pub mod resource;
 pub mod show;
+pub mod stored_request;
 mod version;
 pub mod volume;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 use smr_model::{
     Bytes, Cpus, StopOptions,
-    spec::{ContainersSpec, RestartPolicy},
+    spec::{ContainersSpec, RestartPolicy, UPDATABLE_KEYS},
 };
 
 use crate::{InvalidRequest, Query};
@@ -17,16 +17,6 @@ const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PI
                        TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
 /// The longest grace period, which also stands for `-t -1`.
 const MAX_GRACE: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Fields of an update that cannot be changed in place, with their flags.
-const FIXED_LIMITS: [(&str, &str); 7] = [
-    ("BlkioWeight", "--blkio-weight"),
-    ("CpuPeriod", "--cpu-period"),
-    ("CpuQuota", "--cpu-quota"),
-    ("CpuRealtimePeriod", "--cpu-rt-period"),
-    ("CpuRealtimeRuntime", "--cpu-rt-runtime"),
-    ("CpusetMems", "--cpuset-mems"),
-    ("KernelMemory", "--kernel-memory"),
-];
 
 /// Returns the number of a signal such as `9`, `term` or `SIGRTMIN+3`.
 pub fn signal_number(text: &str) -> Result<u8, InvalidRequest> {
@@ -65,11 +55,6 @@ pub fn stop_options(query: &Query) -> Result<StopOptions, InvalidRequest> {
 /// Applies the body of `docker update`, in which 0 and the empty string mean "unchanged".
 pub fn apply_update(request: &Value, spec: &mut ContainersSpec) -> Result<(), InvalidRequest> {
     let is_set = |value: &Value| !(value.is_null() || *value == 0 || *value == "");
-    if let Some((_, flag)) = FIXED_LIMITS.iter().find(|(field, _)| is_set(&request[field])) {
-        return Err(InvalidRequest(format!(
-            "{flag} cannot be changed on a container of the cluster; use --cpus, or create the container again"
-        )));
-    }
     let number = |field: &str| match &request[field] {
         value if !is_set(value) => Ok(None),
         value => value.as_u64().map(Some).ok_or_else(|| {
@@ -93,6 +78,11 @@ pub fn apply_update(request: &Value, spec: &mut ContainersSpec) -> Result<(), In
     options.cpu_shares = number("CpuShares")?.map(count).or(options.cpu_shares);
     if let Some(cpus) = request["CpusetCpus"].as_str().filter(|it| !it.is_empty()) {
         cpus.clone_into(&mut options.cpuset);
+    }
+    for key in UPDATABLE_KEYS.into_iter().filter(|key| is_set(&request[*key])) {
+        if options.host_config_value(key) != Some(&request[key]) {
+            options.updated_limits.insert(key.to_owned(), request[key].clone());
+        }
     }
     // For this field, `null` means "unchanged" and 0 means no limit.
     if let Some(limit) = request["PidsLimit"].as_i64() {
@@ -153,9 +143,24 @@ mod tests {
             (spec.cpus, spec.memory, spec.restart_attempts),
             (Some(Cpus(500)), Some(Bytes(7)), Some(3))
         );
-        for refused in [json!({ "CpuQuota": 5 }), json!({ "Memory": -1 }), json!({ "Memory": "x" })]
-        {
+        for refused in [json!({ "Memory": -1 }), json!({ "Memory": "x" })] {
             assert!(apply_update(&refused, &mut spec).is_err(), "{refused}");
         }
+    }
+
+    #[test]
+    fn an_update_of_a_quota_leaves_what_identifies_the_container() {
+        let mut spec = ContainersSpec::default();
+        spec.engine.host_config.insert("CpuQuota".to_owned(), 50_000.into());
+        let created = spec.engine.clone();
+
+        apply_update(&json!({"CpuQuota": 50_000, "CpuPeriod": 0}), &mut spec).unwrap();
+        assert_eq!(spec.engine, created);
+        for quota in [70_000, 50_000, -1] {
+            apply_update(&json!({"CpuQuota": quota}), &mut spec).unwrap();
+            assert_eq!(spec.engine.host_config_value("CpuQuota"), Some(&json!(quota)));
+        }
+        spec.engine.clear_limits();
+        assert_eq!(spec.engine, created);
     }
 }

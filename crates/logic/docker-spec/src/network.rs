@@ -1,6 +1,6 @@
 //! Docker networks as `network` objects.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use smr_model::{
 use crate::{
     Filters, InvalidRequest,
     identity::docker_request,
-    request::{MAX_WARNINGS, excerpt},
+    request::{MAX_WARNINGS, excerpt, is_zero},
     resource::{self, string_map},
 };
 
@@ -50,6 +50,8 @@ pub struct NetworkDetails {
     pub is_attachable: bool,
     /// Whether every engine has it.
     pub is_predefined: bool,
+    /// The request that created it; null if no Docker client did.
+    pub request: Value,
     /// When it was created.
     pub created: Timestamp,
 }
@@ -90,6 +92,12 @@ pub fn to_definition(
             "a network that spans nodes cannot have the driver `{}`; define a `network` object with `smrctl apply`, or \
              use the node's own engine",
             excerpt(driver)
+        )));
+    }
+    if let Some(text) = pools(request).find_map(invalid_address) {
+        return Err(InvalidRequest(format!(
+            "invalid network config: `{}` is not an address or a subnet; write it like 192.0.2.1 or 192.0.2.0/24",
+            excerpt(text)
         )));
     }
     let mut warnings = address_warnings(request);
@@ -139,10 +147,31 @@ fn driver_options(
     Ok(options)
 }
 
+fn pools(request: &Value) -> impl Iterator<Item = &Value> {
+    request["IPAM"]["Config"].as_array().into_iter().flatten()
+}
+
+/// Returns a malformed address of a pool. Newer clients could list no network if one had it.
+fn invalid_address(pool: &Value) -> Option<&str> {
+    let is_address = |text: &&str| text.parse::<IpAddr>().is_ok();
+    let is_subnet = |text: &&str| {
+        let Some((address, length)) = text.split_once('/') else { return false };
+        let bits = if address.contains(':') { 128 } else { 32 };
+        is_address(&address) && (0..=bits).any(|it: u8| it.to_string() == length)
+    };
+
+    let subnets = ["Subnet", "IPRange"].into_iter().filter_map(|key| pool[key].as_str());
+    let others = pool["AuxiliaryAddresses"].as_object().into_iter().flat_map(|it| it.values());
+    let addresses = others.chain([&pool["Gateway"]]).filter_map(Value::as_str);
+    let mut invalid =
+        subnets.filter(|it| !is_subnet(it)).chain(addresses.filter(|it| !is_address(it)));
+    invalid.find(|it| !it.is_empty())
+}
+
 /// Returns a warning for each setting of a new network's addresses, which the cluster assigns.
 fn address_warnings(request: &Value) -> Vec<String> {
     let mut warnings = Vec::new();
-    for pool in request["IPAM"]["Config"].as_array().into_iter().flatten().take(MAX_WARNINGS) {
+    for pool in pools(request).take(MAX_WARNINGS) {
         let subnet = excerpt(pool["Subnet"].as_str().unwrap_or_default());
         warnings.push(format!(
             "the subnet `{subnet}` and its settings have no effect: the cluster assigns addresses"
@@ -166,17 +195,12 @@ impl NetworkDetails {
     /// Describes a `network` object. Returns `None` for any other kind.
     pub fn new(definition: &Definition, created: Timestamp) -> Option<Self> {
         let Spec::Network(spec) = &definition.spec else { return None };
-        let (mut is_attachable, mut wants_local_scope) = (spec.is_overlay(), false);
-        let (driver, options) = match docker_request(definition) {
-            Some(request) => {
-                let driver = request["Driver"].as_str().unwrap_or_default();
-                wants_local_scope = request["Scope"] == "local";
-                if driver == OVERLAY {
-                    is_attachable = request["Attachable"] == true;
-                }
-                (driver.to_owned(), string_map(&request["Options"]))
-            }
-            None => (spec.driver.clone(), spec.options.clone()),
+        let request = docker_request(definition).unwrap_or_default();
+        let (driver, options, is_attachable) = if request.is_object() {
+            let driver = request["Driver"].as_str().unwrap_or_default().to_owned();
+            (driver, string_map(&request["Options"]), request["Attachable"] == true)
+        } else {
+            (spec.driver.clone(), spec.options.clone(), spec.is_overlay())
         };
         Some(Self {
             driver: if driver.is_empty() { BRIDGE.to_owned() } else { driver },
@@ -184,10 +208,11 @@ impl NetworkDetails {
             labels: resource::labels(definition),
             is_internal: spec.internal,
             spans_nodes: spec.is_overlay(),
-            wants_local_scope,
+            wants_local_scope: request["Scope"] == "local",
             has_local_scope: false,
             is_attachable,
             is_predefined: false,
+            request,
             created,
         })
     }
@@ -220,17 +245,37 @@ impl NetworkDetails {
             && filters.matches_labels(&self.labels)
     }
 
+    /// Returns the `IPAM` field. It has the requested pools although they have no effect, or Ansible and
+    /// Terraform would replace the network at every run. Without one for IPv4, it has the real `subnets`.
+    fn address_settings(&self, subnets: &[(String, String)]) -> Value {
+        let requested = pools(&self.request)
+            .filter(|pool| !is_zero(&pool["Subnet"]) && invalid_address(pool).is_none());
+        let without_unset = |pool: &Value| -> Value {
+            let keys = ["Subnet", "IPRange", "Gateway", "AuxiliaryAddresses"].into_iter();
+            keys.filter(|key| !is_zero(&pool[*key])).map(|key| (key, pool[key].clone())).collect()
+        };
+        let mut pools: Vec<Value> = requested.map(without_unset).collect();
+
+        let is_ipv6 = |pool: &Value| pool["Subnet"].as_str().is_some_and(|it| it.contains(':'));
+        if pools.iter().all(is_ipv6) && self.request["EnableIPv4"] != false {
+            let real = subnets
+                .iter()
+                .map(|(subnet, gateway)| json!({ "Subnet": subnet, "Gateway": gateway }));
+            pools.splice(..0, real.map(|pool| without_unset(&pool)));
+        }
+
+        let sent = &self.request["IPAM"];
+        let driver = sent["Driver"].as_str().filter(|it| !it.is_empty()).unwrap_or("default");
+        json!({ "Driver": driver, "Options": string_map(&sent["Options"]), "Config": pools })
+    }
+
     /// Returns Docker's description of the network, without containers. `subnets` has each range
     /// with its gateway, which may be empty.
     pub fn to_json(&self, id: &str, name: &str, subnets: &[(String, String)]) -> Value {
-        let pool = |(subnet, gateway): &(String, String)| match gateway.as_str() {
-            "" => json!({ "Subnet": subnet }),
-            _ => json!({ "Subnet": subnet, "Gateway": gateway }),
-        };
-        let pools: Vec<Value> = subnets.iter().map(pool).collect();
         json!({
             "Name": name, "Id": id, "Created": self.created, "Scope": self.scope(), "Driver": self.driver,
-            "EnableIPv4": true, "EnableIPv6": false, "IPAM": { "Driver": "default", "Options": {}, "Config": pools },
+            "EnableIPv4": self.request["EnableIPv4"] != false, "EnableIPv6": self.request["EnableIPv6"] == true,
+            "IPAM": self.address_settings(subnets),
             "Internal": self.is_internal, "Attachable": self.is_attachable,
             "Ingress": self.is_predefined && self.driver == OVERLAY,
             "ConfigFrom": { "Network": "" }, "ConfigOnly": false, "Containers": {},
@@ -253,7 +298,9 @@ mod tests {
         assert_eq!((docker_name(&definition).as_str(), warnings.len()), ("My.Net", 2));
         assert!(warnings[0].contains("10.5.0.0/24") && warnings[1].contains("option `a`"));
         let details = NetworkDetails::new(&definition, Timestamp::UNIX_EPOCH).unwrap();
-        let shown = details.to_json("id", "My.Net", &[]);
+        let shown = details.to_json("id", "My.Net", &[("10.10.7.0/24".to_owned(), String::new())]);
+        assert_eq!(shown["IPAM"]["Config"], request["IPAM"]["Config"]);
+        assert_eq!(shown["Attachable"], false);
         for field in ["Name", "Driver", "Internal", "Labels", "Options"] {
             assert_eq!(shown[field], request[field]);
         }
@@ -290,6 +337,8 @@ mod tests {
             json!({"Name": "a", "Labels": {"io.smr.routes": "shop.test"}}),
             json!({"Name": "a", "Labels": {"io.smr.route": "shop.test"}}),
             json!({"Name": "a", "Driver": "macvlan"}),
+            json!({"Name": "a", "IPAM": {"Config": [{"Subnet": "10.5.0.0/33"}]}}),
+            json!({"Name": "a", "IPAM": {"Config": [{"Subnet": "10.5.0.0/24", "Gateway": "first"}]}}),
             json!({"Name": "a", "Options": {"com.docker.network.bridge.enable_icc": "false"}}),
             json!({"Name": "a", "Options": {smr_model::spec::HOST_BINDING_OPTION: "127.0.0.1"}}),
         ] {

@@ -31,8 +31,8 @@ pub const REQUESTS: Types = Types(&[
     (
         "ContainerUpdate",
         "NanoCpus:i Memory:i MemoryReservation:i MemorySwap:i CpuShares:i CpusetCpus:s PidsLimit:i \
-         RestartPolicy:Restart BlkioWeight:x CpuPeriod:x CpuQuota:x CpuRealtimePeriod:x \
-         CpuRealtimeRuntime:x CpusetMems:x KernelMemory:x",
+         RestartPolicy:Restart BlkioWeight:n CpuPeriod:i CpuQuota:i CpuRealtimePeriod:i \
+         CpuRealtimeRuntime:i CpusetMems:s",
     ),
     ("Restart", "Name:s MaximumRetryCount:i"),
     ("ExecStart", "Detach:b Tty:b"),
@@ -86,7 +86,7 @@ pub fn excerpt(text: &str) -> String {
 }
 
 /// Returns whether a value has only zero values, which clients send for options that were not given.
-fn is_zero(value: &Value) -> bool {
+pub(crate) fn is_zero(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::Array(items) => items.iter().all(is_zero),
@@ -211,12 +211,14 @@ mod tests {
 
     #[test]
     fn every_type_in_the_table_is_declared() {
-        for (_, kind) in REQUESTS.0.iter().flat_map(|(kind, _)| REQUESTS.fields(kind)) {
-            let kind = kind.trim_start_matches('*');
-            assert!(
-                kind.len() == 1 || kind == "Any" || REQUESTS.fields(kind).count() > 0,
-                "{kind}"
-            );
+        for types in [REQUESTS, crate::stored_request::CONTAINER] {
+            for (_, kind) in types.0.iter().flat_map(|(kind, _)| types.fields(kind)) {
+                let kind = kind.trim_start_matches('*');
+                assert!(
+                    kind.len() == 1 || kind == "Any" || types.fields(kind).count() > 0,
+                    "{kind}"
+                );
+            }
         }
     }
 }

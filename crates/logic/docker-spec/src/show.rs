@@ -1,9 +1,10 @@
 //! Presents replicas as Docker containers, and the cluster's nodes as a single Docker engine.
 //!
 //! The variables and labels of an engine's container contain rendered templates, so they may
-//! contain secrets. Responses therefore take variables and labels from the definition and the
-//! image, never from the engine's container.
+//! contain secrets. Responses therefore take variables and labels from the stored request or the
+//! definition, and from the image, never from the engine's container.
 
+mod as_sent;
 mod filter;
 mod info;
 mod inspect;
@@ -77,6 +78,13 @@ pub struct JoinedNetwork<'a> {
 pub struct RequestSummary {
     image: Option<String>,
     labels: Option<BTreeMap<String, String>>,
+    host_config: Option<HostSummary>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct HostSummary {
+    network_mode: Option<String>,
 }
 
 impl RequestSummary {
@@ -133,7 +141,10 @@ impl ContainerView<'_> {
     }
 
     fn network_mode(&self) -> &str {
-        match self.spec.network_mode.as_str() {
+        let is_stored = self.request.image.is_some();
+        let sent = self.request.host_config.as_ref().and_then(|it| it.network_mode.as_deref());
+        match if is_stored { sent.unwrap_or_default() } else { self.spec.network_mode.as_str() } {
+            "" | "default" | "bridge" if is_stored => "bridge",
             "" | "default" | "bridge" => self.networks.first().map_or("bridge", |it| it.name),
             mode => mode,
         }

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Definition, ReplicaStatus, Spec, spec::ContainersSpec};
+use crate::{Definition, ReplicaStatus, Spec, annotations::DOCKER_REQUEST, spec::ContainersSpec};
 
 /// What should happen to the current run of a kept container.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,6 +160,8 @@ impl StartState {
 pub fn is_in_place_change(old: &Definition, new: &Definition) -> bool {
     let fixed_part = |definition: &Definition| {
         let mut definition = definition.clone();
+        // It records such changes too.
+        definition.meta.annotations.remove(DOCKER_REQUEST);
         let Spec::Containers(spec, _) = &mut definition.spec else { return None };
         let ContainersSpec { engine_name, networks, restart, restart_attempts, .. } = &mut **spec;
         (*engine_name, *networks, *restart, *restart_attempts) = Default::default();

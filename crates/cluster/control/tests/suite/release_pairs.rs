@@ -72,6 +72,7 @@ fn written(field: &str) -> Vec<Value> {
         "jobs" => each(&|name| json!([{"name": name, "cron": "@daily", "command": ["true"]}])),
         "backup" => each(&|name| json!({"to": format!("g/{name}")})),
         "networkOptions" => each(&|it| json!({it: {"LinkLocalIPs": ["169.254.7.7"]}})),
+        "updatedLimits" => vec![json!({"CpuQuota": 50_000}), json!({"BlkioWeight": 300})],
         "routes" => each(&|name| {
             // Both have the password, because a rollback keeps a guard that the first release lacks.
             let auth = json!({"group": "g", "name": "staff"});

@@ -252,8 +252,8 @@ fn api_port_bindings(spec: &EngineSpec) -> HashMap<String, Option<Vec<ApiPortBin
 
 /// Returns `hostConfig` with only the allowed keys, whatever version stored the definition.
 fn extra_keys(spec: &EngineSpec) -> Value {
-    let keys = spec.options.host_config.clone().into_iter();
-    keys.filter(|(key, _)| HOST_CONFIG_KEYS.iter().any(|(allowed, _)| allowed == key)).collect()
+    let value = |key| Some((key, spec.options.host_config_value(key)?.clone()));
+    HOST_CONFIG_KEYS.iter().filter_map(|(key, _)| value(*key)).collect()
 }
 
 fn extra_host_config(spec: &EngineSpec) -> Result<HostConfig, serde_json::Error> {

@@ -49,6 +49,8 @@ impl DockerEngine {
         }
 
         let version = connection.api().await?.version.max(ApiVersion::MANY_NETWORKS);
+        let is_running = found.state.is_some_and(|it| it.running == Some(true));
+        let full_id = found.id.unwrap_or_else(|| id.to_owned());
         let mut wanted = network_plan(spec, version).at_creation;
         let mut joined = found.network_settings.and_then(|it| it.networks).unwrap_or_default();
         // Leave the default networks as they were at creation. The container's published ports may
@@ -60,6 +62,9 @@ impl DockerEngine {
         let implicit =
             [id.get(..12).unwrap_or(id), &config.hostname.unwrap_or_default()].map(str::to_owned);
         for (network, settings) in &joined {
+            if is_running && self.is_failed_join(&full_id, network, settings).await? {
+                continue;
+            }
             let has_options = spec.options.network_options.contains_key(network);
             let is_unchanged = wanted.get(network).is_some_and(|it| {
                 aliases(it, &implicit) == aliases(settings, &implicit)
@@ -73,9 +78,48 @@ impl DockerEngine {
         }
 
         for (network, settings) in &wanted {
-            self.connect_endpoint(id, network, settings).await?;
+            if let Err(error) = self.connect_endpoint(id, network, settings).await {
+                self.undo_join(id, network).await;
+                return Err(error);
+            }
         }
         Ok(())
+    }
+
+    /// Returns whether a running container lists a network on which it has no interface. The engine
+    /// keeps the entry of a join that failed, with an address but without a gateway.
+    async fn is_failed_join(
+        &self,
+        id: &str,
+        network: &str,
+        settings: &EndpointSettings,
+    ) -> Result<bool, Error> {
+        if settings.gateway.as_ref().is_some_and(|it| !it.is_empty()) {
+            return Ok(false);
+        }
+
+        let context = OperationContext::network("inspect", network);
+        let found = self
+            .connection
+            .call(&context, self.connection.limits.read, |api| async move {
+                api.docker.inspect_network(network, None).await
+            })
+            .await;
+        match found {
+            Ok(found) => Ok(found.containers.is_some_and(|it| !it.contains_key(id))),
+            Err(Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Removes the entry of a failed join, which would make the container join at its next start.
+    /// The engine lets a running container leave only a network that it is really on, so this
+    /// joins it first, without the options that may have caused the failure.
+    async fn undo_join(&self, id: &str, network: &str) {
+        let _ = self.connect_endpoint(id, network, &EndpointSettings::default()).await;
+        if let Err(error) = self.disconnect_endpoint(id, network).await {
+            tracing::debug!(container = id, network, %error, "a failed join was not undone");
+        }
     }
 
     async fn disconnect_endpoint(&self, id: &str, network: &str) -> Result<(), Error> {
@@ -160,6 +204,20 @@ fn changed_limits(
         cpu_shares: change("cpuShares", current.cpu_shares, wanted.cpu_shares)?,
         pids_limit: change("pidsLimit", current.pids_limit, wanted.pids_limit).unwrap_or(Some(-1)),
         cpuset_cpus: wanted.cpuset_cpus.filter(|cpus| current.cpuset_cpus.as_ref() != Some(cpus)),
+        cpuset_mems: wanted.cpuset_mems.filter(|mems| current.cpuset_mems.as_ref() != Some(mems)),
+        blkio_weight: wanted.blkio_weight.filter(|it| current.blkio_weight != Some(*it)),
+        cpu_period: change("CpuPeriod", current.cpu_period, wanted.cpu_period)?,
+        cpu_quota: change("CpuQuota", current.cpu_quota, wanted.cpu_quota)?,
+        cpu_realtime_period: change(
+            "CpuRealtimePeriod",
+            current.cpu_realtime_period,
+            wanted.cpu_realtime_period,
+        )?,
+        cpu_realtime_runtime: change(
+            "CpuRealtimeRuntime",
+            current.cpu_realtime_runtime,
+            wanted.cpu_realtime_runtime,
+        )?,
         ..ContainerUpdateBody::default()
     };
     Ok((body != ContainerUpdateBody::default()).then_some(body))

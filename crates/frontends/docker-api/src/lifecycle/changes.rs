@@ -3,8 +3,8 @@
 use http::StatusCode;
 use serde_json::json;
 use smr_control::{Error, RelayBody, Transaction};
-use smr_docker_spec::{identity::docker_id, lifecycle::apply_update};
-use smr_model::{ReplicaStatus, Spec, spec::ContainersSpec};
+use smr_docker_spec::{identity::docker_id, lifecycle::apply_update, stored_request::Amendment};
+use smr_model::{Definition, Feature, ReplicaStatus, Spec, spec::ContainersSpec};
 
 use super::{ACTION_TIMEOUT, check_standalone, follower::Interruption};
 use crate::{
@@ -14,7 +14,14 @@ use crate::{
     reply::{Failure, Reply, empty, json},
 };
 
-type Change<'a> = &'a (dyn Fn(&mut ContainersSpec) -> Result<(), Failure> + Sync);
+type Change<'a> = &'a (dyn Fn(&mut Definition) -> Result<(), Failure> + Sync);
+
+/// A change that was stored, but that the node has not applied.
+struct FailedChange {
+    before: Definition,
+    after: Definition,
+    error: String,
+}
 
 pub(super) async fn rename(call: Call, _: RelayBody) -> Reply {
     let name = call.query.text("name").trim_start_matches('/');
@@ -38,34 +45,55 @@ pub(super) async fn rename(call: Call, _: RelayBody) -> Reply {
         name.clone_into(&mut spec.engine_name);
         Ok(())
     };
-    call.change_definition(&container, rename).await?;
+    call.change_definition(&container, None, rename).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 
 pub(super) async fn update(call: Call, body: RelayBody) -> Reply {
     let (request, warnings) = read_request(body, "ContainerUpdate").await?;
     let container = call.api.find_container(&call.name).await?;
-    call.change_definition(&container, |spec| Ok(apply_update(&request, spec)?)).await?;
+    call.change_definition(&container, Some(Amendment::Update(&request)), |spec| {
+        Ok(apply_update(&request, spec)?)
+    })
+    .await?;
     call.report_ignored(&container.object.key(), &warnings).await;
     Ok(json(StatusCode::OK, &json!({ "Warnings": Some(warnings).filter(|it| !it.is_empty()) })))
 }
 
 impl Call {
     /// Changes the definition of a `docker run` container, and waits until its node has applied it.
-    /// `change` is called again after a write conflict. If the engine refuses, the change is rolled
-    /// back; if the node is down, the change is applied when the node returns.
+    /// `change` is called again after a write conflict. If the engine refuses or the node takes too
+    /// long, the change is rolled back; if the node is down, the change is applied when the node returns.
     pub(crate) async fn change_definition(
         &self,
         container: &Container,
+        amendment: Option<Amendment<'_>>,
         change: impl Fn(&mut ContainersSpec) -> Result<(), Failure> + Sync,
     ) -> Result<(), Failure> {
         check_standalone(container, "change", "edit")?;
-        let Some((before, after, error)) = self.apply_change(container, &change).await? else {
+        // A leader of the previous release would take a changed request as a reason to move the container.
+        let amendment = amendment
+            .filter(|_| self.control().nodes().require_feature(Feature::SafeDefaults).is_ok());
+        let edit = |definition: &mut Definition| -> Result<(), Failure> {
+            let Spec::Containers(spec, _) = &mut definition.spec else {
+                return Err(Interruption::Removed.failure("change", container));
+            };
+            change(spec)?;
+            if let Some(amendment) = amendment {
+                amendment.record(definition);
+            }
+            Ok(())
+        };
+        let Some(FailedChange { before, after, error }) =
+            self.apply_change(container, &edit).await?
+        else {
             return Ok(());
         };
-        let undo = |spec: &mut ContainersSpec| {
-            if *spec == after {
-                spec.clone_from(&before);
+
+        let undo = |definition: &mut Definition| {
+            if definition.spec == after.spec {
+                definition.spec.clone_from(&before.spec);
+                definition.meta.annotations.clone_from(&before.meta.annotations);
             }
             Ok(())
         };
@@ -73,13 +101,12 @@ impl Call {
         Err(Failure::internal(format!("Cannot update container {}: {error}", container.id)))
     }
 
-    /// Stores a change and waits for the result. If the engine refuses the change, returns the
-    /// previous spec, the new spec and the error.
+    /// Stores a change and waits for the result.
     async fn apply_change(
         &self,
         container: &Container,
         change: Change<'_>,
-    ) -> Result<Option<(ContainersSpec, ContainersSpec, String)>, Failure> {
+    ) -> Result<Option<FailedChange>, Failure> {
         let subject = container.status.key.object().to_string();
         self.control()
             .update_optimistically(&subject, async |tx| {
@@ -94,15 +121,12 @@ impl Call {
         tx: &mut Transaction,
         container: &Container,
         change: Change<'_>,
-    ) -> Result<Option<(ContainersSpec, ContainersSpec, String)>, Failure> {
+    ) -> Result<Option<FailedChange>, Failure> {
         let key = container.status.key.object();
         let removed = || Interruption::Removed.failure("change", container);
         let stored = self.control().object(&key).await?.ok_or_else(removed)?;
-        let mut definition = stored.definition.clone();
-        let Spec::Containers(spec, _) = &mut definition.spec else { return Err(removed()) };
-        let before = (**spec).clone();
-        change(spec)?;
-        let after = (**spec).clone();
+        let (before, mut after) = (stored.definition.clone(), stored.definition.clone());
+        change(&mut after)?;
         if after == before {
             return Ok(None);
         }
@@ -110,7 +134,7 @@ impl Call {
         let generation = match self
             .control()
             .releases()
-            .replace_definition(&stored, definition, &self.actor)
+            .replace_definition(&stored, after.clone(), &self.actor)
             .await
         {
             Ok(generation) => generation,
@@ -118,10 +142,11 @@ impl Call {
             Err(Error::NameTaken { other, .. }) => {
                 let holder = self.control().object(&other).await?;
                 let id = holder.as_ref().and_then(|it| docker_id(&it.definition));
+                let Spec::Containers(spec, _) = &after.spec else { return Err(removed()) };
                 return Err(Failure::conflict(format!(
                     "Error when allocating new name: Conflict. The container name \"/{}\" is already in use by \
                      container \"{}\". You have to remove (or rename) that container to be able to reuse that name.",
-                    after.engine_name,
+                    spec.engine_name,
                     id.map_or_else(|| other.short(), str::to_owned)
                 )));
             }
@@ -136,8 +161,12 @@ impl Call {
         let error = match follower.until(ACTION_TIMEOUT, &is_applied).await {
             Ok(status) => status.run.map(|run| run.update_error).unwrap_or_default(),
             Err(Interruption::Lost(_)) => String::new(),
+            Err(Interruption::TimedOut(reason)) => {
+                let reason = reason.map(|it| format!(" ({})", it.message)).unwrap_or_default();
+                format!("its node has not applied the change in time{reason}; see `smrctl status`")
+            }
             Err(other) => return Err(other.failure("change", container)),
         };
-        Ok((!error.is_empty()).then_some((before, after, error)))
+        Ok((!error.is_empty()).then_some(FailedChange { before, after, error }))
     }
 }

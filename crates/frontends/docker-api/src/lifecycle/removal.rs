@@ -53,7 +53,7 @@ async fn remove_link(call: &Call) -> Reply {
         return Err(Failure::invalid("the name of a link is CONTAINER/ALIAS"));
     };
     let container = call.api.find_container(name).await?;
-    call.change_definition(&container, |spec| Ok(create::remove_link(spec, alias)?)).await?;
+    call.change_definition(&container, None, |spec| Ok(create::remove_link(spec, alias)?)).await?;
     Ok(empty(StatusCode::NO_CONTENT))
 }
 

@@ -4,7 +4,7 @@
 use http::StatusCode;
 use serde_json::Value;
 use smr_control::RelayBody;
-use smr_docker_spec::{create::Endpoint, request::excerpt};
+use smr_docker_spec::{create::Endpoint, request::excerpt, stored_request::Amendment};
 use smr_keyspace::NODES;
 use smr_model::spec::{ContainersSpec, NetworkRef};
 
@@ -41,7 +41,9 @@ pub(super) async fn connect(call: Call, body: RelayBody) -> Reply {
     }
     call.check_network_options(&container, [&options.clone().into()])?;
     let reference = NetworkRef { aliases, ..network.reference.clone() };
-    call.change_definition(&container, |spec| {
+    let settings = &request["EndpointConfig"];
+    let joined = Amendment::Endpoint { name: &network.name, id: &network.id, settings };
+    call.change_definition(&container, Some(joined), |spec| {
         check_changeable(spec, &network)?;
         if spec.networks.iter().any(|it| it.name == reference.name) {
             let message = format!(
@@ -69,7 +71,8 @@ pub(super) async fn disconnect(call: Call, body: RelayBody) -> Reply {
     let network = call.api.find_network(&call.name).await?;
     let container =
         call.api.find_container(request["Container"].as_str().unwrap_or_default()).await?;
-    call.change_definition(&container, |spec| {
+    let left = Amendment::Endpoint { name: &network.name, id: &network.id, settings: &Value::Null };
+    call.change_definition(&container, Some(left), |spec| {
         check_changeable(spec, &network)?;
         let index = spec.networks.iter().position(|it| it.name == network.reference.name);
         let message =

@@ -2,53 +2,18 @@
 
 use jiff::Timestamp;
 use serde_json::Value;
-use smr_model::{
-    MASK, PublishedPort,
-    spec::{RestartPolicy, is_emptied},
-};
+use smr_model::{MASK, PublishedPort, spec::is_emptied};
 
 use super::{
-    ContainerState, ContainerView, arguments, list, list_or_null, object, set, set_defaults,
-    state::is_lost, text_map, texts, unescape,
+    ContainerState, ContainerView, arguments, as_sent::SentRequest, list, list_or_null, object,
+    set, set_defaults, state::is_lost, text_map, texts,
 };
-use crate::{
-    create::endpoint::{links_on, split_link},
-    identity::{docker_id, docker_request, short_id},
-};
+use crate::identity::{docker_id, short_id};
 
 /// Go's zero time, which Docker uses for "never".
 const NEVER: &str = "0001-01-01T00:00:00Z";
 /// The exit code that Docker reports for a container that was lost with its host.
 const LOST_EXIT_CODE: i64 = 255;
-
-/// Keys of `HostConfig` that are converted before they reach the engine. Responses take them from
-/// the stored request, because clients expect to read back what they sent.
-const HOST_CONFIG_AS_SENT: &[&str] = &[
-    "AutoRemove",
-    "Binds",
-    "BlkioDeviceReadBps",
-    "BlkioDeviceReadIOps",
-    "BlkioDeviceWriteBps",
-    "BlkioDeviceWriteIOps",
-    "BlkioWeightDevice",
-    "ConsoleSize",
-    "ContainerIDFile",
-    "Devices",
-    "Dns",
-    "DnsOptions",
-    "DnsSearch",
-    "ExtraHosts",
-    "Isolation",
-    "Links",
-    "Mounts",
-    "PortBindings",
-    "PublishAllPorts",
-    "Ulimits",
-    "VolumeDriver",
-    "VolumesFrom",
-];
-/// Keys of `HostConfig` that may name another container, whose id differs on the engine.
-const HOST_CONFIG_MODES: [&str; 3] = ["NetworkMode", "IpcMode", "PidMode"];
 
 /// Returns the body of `containers/ID/json`.
 ///
@@ -56,10 +21,9 @@ const HOST_CONFIG_MODES: [&str; 3] = ["NetworkMode", "IpcMode", "PidMode"];
 /// respond. In that case, the response is built from the last known status. `image` is the `Config`
 /// of the image, or null.
 pub fn inspect(view: &ContainerView<'_>, reported: Value, image: &Value) -> Value {
-    let request = docker_id(view.definition).and_then(|_| docker_request(view.definition));
-    let request = request.unwrap_or_default();
+    let request = SentRequest::new(view);
     let is_reported = reported.is_object();
-    let mut response = if is_reported { reported } else { from_status(view, &request) };
+    let mut response = if is_reported { reported } else { from_status(view) };
     let (entrypoint, command) = process(view, image);
     let mut words =
         if image.is_object() { [&entrypoint[..], &command].concat() } else { view.command_line() };
@@ -78,7 +42,7 @@ pub fn inspect(view: &ContainerView<'_>, reported: Value, image: &Value) -> Valu
     if !view.image_id.is_empty() || !is_reported {
         response["Image"] = view.image_id.into();
     }
-    if request.is_object() || !is_reported {
+    if docker_id(view.definition).is_some() || !is_reported {
         response["Created"] = view.created.to_string().into();
     }
     set(
@@ -87,8 +51,8 @@ pub fn inspect(view: &ContainerView<'_>, reported: Value, image: &Value) -> Valu
     );
     adjust_config(view, &mut response["Config"], &request, image);
     adjust_state(view, &mut response["State"]);
-    adjust_host_config(view, &mut response["HostConfig"], &request["HostConfig"]);
-    adjust_network_settings(view, &mut response["NetworkSettings"], is_reported);
+    request.restore(&mut response, image);
+    adjust_network_settings(view, &mut response["NetworkSettings"], &request, is_reported);
     if is_reported {
         hide_rendered(view, &mut response);
     }
@@ -133,7 +97,7 @@ pub fn full_command(view: &ContainerView<'_>, image: &Value) -> String {
 }
 
 /// Builds a substitute for the engine's response from the status and the definition.
-fn from_status(view: &ContainerView<'_>, request: &Value) -> Value {
+fn from_status(view: &ContainerView<'_>) -> Value {
     let (status, spec, state) = (view.status, view.spec, view.state());
     let time = |time: Option<Timestamp>| time.map_or(NEVER.to_owned(), |it| it.to_string()).into();
     let reason =
@@ -155,19 +119,15 @@ fn from_status(view: &ContainerView<'_>, request: &Value) -> Value {
     if !status.container.health.is_empty() && !is_lost(status) {
         state["Health"] = object(vec![("Status", status.container.health.as_str().into())]);
     }
-    let mut host_config = request["HostConfig"].clone();
     let driver = spec.logging.as_ref().map_or("json-file", |it| &it.driver);
-    set(
-        &mut host_config,
-        vec![
-            ("LogConfig", object(vec![("Type", driver.into())])),
-            ("Memory", spec.memory.map_or(0, |it| it.0).into()),
-            ("NanoCpus", spec.cpus.map_or(0, |it| it.0.saturating_mul(1_000_000)).into()),
-            ("PidsLimit", spec.engine.pids_limit.into()),
-            ("MemoryReservation", spec.memory_reservation.map_or(0, |it| it.0).into()),
-            ("Privileged", spec.privileged.into()),
-        ],
-    );
+    let host_config = object(vec![
+        ("LogConfig", object(vec![("Type", driver.into())])),
+        ("Memory", spec.memory.map_or(0, |it| it.0).into()),
+        ("NanoCpus", spec.cpus.map_or(0, |it| it.0.saturating_mul(1_000_000)).into()),
+        ("PidsLimit", spec.engine.pids_limit.into()),
+        ("MemoryReservation", spec.memory_reservation.map_or(0, |it| it.0).into()),
+        ("Privileged", spec.privileged.into()),
+    ]);
     let config = object(vec![
         ("Hostname", spec.engine.hostname.as_str().into()),
         ("Domainname", spec.engine.domainname.as_str().into()),
@@ -176,9 +136,6 @@ fn from_status(view: &ContainerView<'_>, request: &Value) -> Value {
         ("OpenStdin", spec.engine.stdin_open.into()),
         ("StdinOnce", spec.engine.stdin_once.into()),
         ("WorkingDir", spec.working_dir.as_str().into()),
-        ("ExposedPorts", request["ExposedPorts"].clone()),
-        ("Volumes", request["Volumes"].clone()),
-        ("Healthcheck", request["Healthcheck"].clone()),
     ]);
     object(vec![
         ("Id", view.id.into()),
@@ -202,7 +159,12 @@ fn process(view: &ContainerView<'_>, image: &Value) -> (Vec<String>, Vec<String>
     )
 }
 
-fn adjust_config(view: &ContainerView<'_>, config: &mut Value, request: &Value, image: &Value) {
+fn adjust_config(
+    view: &ContainerView<'_>,
+    config: &mut Value,
+    request: &SentRequest,
+    image: &Value,
+) {
     let mut labels = view.labels();
     // An image that was committed from a replica has that replica's ownership labels.
     let is_committed = image["Labels"]["managed"] == "smr";
@@ -218,21 +180,15 @@ fn adjust_config(view: &ContainerView<'_>, config: &mut Value, request: &Value, 
     }
     let mut fields = vec![
         ("Image", view.image().into()),
-        ("Env", list_or_null(variables(view, image))),
+        ("Env", list_or_null(variables(request, image))),
         ("Labels", text_map(labels)),
     ];
     let hostname = &view.spec.engine.hostname;
-    if hostname.contains("((") {
+    // In the host's UTS namespace, the engine reports its own id for the container.
+    if hostname.contains("((") || !(hostname.is_empty() || view.spec.engine.uts_mode.is_empty()) {
         fields.push(("Hostname", hostname.replace("(( .node ))", &view.status.node).into()));
     }
-    for key in ["AttachStdin", "AttachStdout", "AttachStderr"] {
-        fields.push((key, (request[key] == true).into()));
-    }
     set(config, fields);
-    // Anonymous volumes are passed to the engine as mounts, so restore `Volumes` from the request.
-    for (path, options) in request["Volumes"].as_object().into_iter().flatten() {
-        set(&mut config["Volumes"], vec![(path, options.clone())]);
-    }
     let test = health_command(view, request, image);
     if !test.is_empty() || config["Healthcheck"].is_object() {
         set(&mut config["Healthcheck"], vec![("Test", test.into())]);
@@ -241,17 +197,17 @@ fn adjust_config(view: &ContainerView<'_>, config: &mut Value, request: &Value, 
     }
 }
 
-/// Returns the definition's variables, followed by the image's variables that are not overridden.
-fn variables(view: &ContainerView<'_>, image: &Value) -> Vec<String> {
+/// Returns the request's variables, followed by the image's variables that are not overridden.
+fn variables(request: &SentRequest, image: &Value) -> Vec<String> {
     let name = |variable: &'_ str| variable.split('=').next().unwrap_or_default().to_owned();
-    let mut all: Vec<String> = view.spec.envs.iter().map(|it| unescape(it)).collect();
+    let mut all = request.variables();
     let names: Vec<String> = all.iter().map(|it| name(it)).collect();
     all.extend(texts(&image["Env"]).into_iter().filter(|it| !names.contains(&name(it))));
     all
 }
 
-fn health_command(view: &ContainerView<'_>, request: &Value, image: &Value) -> Vec<String> {
-    let sent = texts(&request["Healthcheck"]["Test"]);
+fn health_command(view: &ContainerView<'_>, request: &SentRequest, image: &Value) -> Vec<String> {
+    let sent = request.health_command();
     match &view.spec.healthcheck {
         _ if !sent.is_empty() => sent,
         Some(check) if check.inherits_command() => texts(&image["Healthcheck"]["Test"]),
@@ -274,47 +230,12 @@ fn adjust_state(view: &ContainerView<'_>, state: &mut Value) {
     }
 }
 
-fn adjust_host_config(view: &ContainerView<'_>, config: &mut Value, sent: &Value) {
-    let spec = view.spec;
-    let policy = match spec.restart {
-        RestartPolicy::Always if sent["RestartPolicy"]["Name"] == "unless-stopped" => {
-            "unless-stopped"
-        }
-        RestartPolicy::Always => "always",
-        RestartPolicy::OnFailure => "on-failure",
-        RestartPolicy::Never => "no",
-    };
-    let attempts = spec.restart_attempts.unwrap_or(0);
-    let mut fields = vec![
-        (
-            "RestartPolicy",
-            object(vec![("Name", policy.into()), ("MaximumRetryCount", attempts.into())]),
-        ),
-        ("NetworkMode", view.network_mode().into()),
-    ];
-    if sent.is_object() {
-        fields.extend(HOST_CONFIG_AS_SENT.iter().filter_map(|key| match sent.get(key) {
-            None if config[*key].is_array() => Some((*key, Value::Null)),
-            value => Some((*key, value?.clone())),
-        }));
-        let is_shared =
-            |key: &&str| sent[*key].as_str().is_some_and(|it| it.starts_with("container:"));
-        fields.extend(
-            HOST_CONFIG_MODES.into_iter().filter(is_shared).map(|key| (key, sent[key].clone())),
-        );
-    }
-    set(config, fields);
-    // `docker rm --link` may have removed some of the links that were sent.
-    if let Some(Value::Array(links)) = config.get_mut("Links")
-        && let Some(primary) = spec.networks.first()
-    {
-        let alias = |link: &str| split_link(link).1;
-        let kept: Vec<String> = links_on(spec, &primary.name).into_iter().map(alias).collect();
-        links.retain(|link| kept.contains(&alias(link.as_str().unwrap_or_default())));
-    }
-}
-
-fn adjust_network_settings(view: &ContainerView<'_>, settings: &mut Value, is_reported: bool) {
+fn adjust_network_settings(
+    view: &ContainerView<'_>,
+    settings: &mut Value,
+    request: &SentRequest,
+    is_reported: bool,
+) {
     let ports = if is_reported {
         view.with_ingress_ports(reported_ports(&settings["Ports"]))
     } else {
@@ -330,7 +251,7 @@ fn adjust_network_settings(view: &ContainerView<'_>, settings: &mut Value, is_re
         let mut names = vec![view.name.to_owned()];
         names.extend(network.aliases.iter().filter(|it| *it != view.name).cloned());
         names.push(short_id(view.id).to_owned());
-        endpoint["Aliases"] = list_or_null(network.aliases.to_vec());
+        set(&mut endpoint, request.endpoint(view.spec, network));
         endpoint["DNSNames"] = if is_named { names.into() } else { Value::Null };
         networks[network.name] = endpoint;
     }

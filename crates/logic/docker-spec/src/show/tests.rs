@@ -103,7 +103,7 @@ fn values_come_from_the_definition_and_viewers_see_none() {
         "image": "app", "envs": ["A=(( lookup \"secret/a\" ))", "B=hunter2"], "args": ["-p", "hunter2"],
         "hostname": "(( .token ))", "labels": {"token": "(( .token ))"}, "healthcheck": {"command": ["check", "hunter2"]},
     });
-    let request = json!({"Env": ["B=hunter2"], "Cmd": ["hunter2"], "Healthcheck": {"Test": ["CMD-SHELL", "hunter2"]}});
+    let request = json!({"Env": spec["envs"], "Cmd": ["hunter2"], "Healthcheck": {"Test": ["CMD-SHELL", "hunter2"]}});
     let image = json!({"Env": ["B=1", "PATH=/bin"], "Entrypoint": ["/entry.sh"], "Cmd": ["serve"]});
     for sample in [Sample::new(spec.clone(), None), Sample::new(spec, Some(request))] {
         let open = inspect(&sample.view(), reported(), &image);
@@ -133,8 +133,9 @@ fn a_client_reads_back_what_it_sent_with_the_clusters_ids() {
     let spec = json!({"image": "app", "envs": ["A=(( \"$((\" ))1))"]});
     let labels = json!({"name": "mine", "sum": "$((1))"});
     let host = json!({"Dns": [], "AutoRemove": true, "RestartPolicy": {"Name": "unless-stopped"}});
-    let sample =
-        Sample::new(spec, Some(json!({"Image": "app", "Labels": labels, "HostConfig": host})));
+    let request =
+        json!({"Image": "app", "Env": ["A=$((1))"], "Labels": labels, "HostConfig": host});
+    let sample = Sample::new(spec, Some(request));
     let shown = inspect(&sample.view(), reported(), &Value::Null);
     assert_eq!((&shown["Id"], &shown["Name"]), (&json!(sample.id), &json!("/web")));
     assert_eq!((&shown["Config"]["Labels"], &shown["Config"]["Image"]), (&labels, &json!("app")));
@@ -143,7 +144,9 @@ fn a_client_reads_back_what_it_sent_with_the_clusters_ids() {
         "Dns": [], "AutoRemove": true, "NetworkMode": "bridge",
         "RestartPolicy": {"Name": "unless-stopped", "MaximumRetryCount": 0},
     });
-    assert_eq!(shown["HostConfig"], expected);
+    for (key, value) in expected.as_object().unwrap() {
+        assert_eq!(&shown["HostConfig"][key], value);
+    }
     let settings = &shown["NetworkSettings"];
     let ports = json!({"80/tcp": [{"HostIp": "192.168.0.42", "HostPort": "8080"}], "53/udp": null});
     assert_eq!((&settings["Ports"], &settings["IPAddress"]), (&ports, &json!("10.10.1.2")));
@@ -156,6 +159,35 @@ fn a_client_reads_back_what_it_sent_with_the_clusters_ids() {
         (&row["Mounts"][0]["Name"], &row["Ports"][0]["IP"]),
         (&json!("data"), &json!("192.168.0.42"))
     );
+}
+
+#[test]
+fn settings_are_answered_as_sent_and_without_the_clusters_additions() {
+    let spec = json!({"image": "app", "cpus": "334m", "restart": "always"});
+    let mount =
+        json!({"type": "volume", "volumeoptions": {"driverconfig": {"options": {"o": "hunter2"}}}});
+    let request = json!({"Image": "app", "Env": ["constraint:node==a"], "HostConfig": {
+        "init": false, "NanoCpus": 333_333_333, "ShmSize": 0, "CapAdd": "KILL", "Mounts": [mount],
+        "NetworkMode": "front", "RestartPolicy": {"Name": "always"}}});
+    let mut sample = Sample::new(spec, Some(request));
+    let update = json!({"RestartPolicy": {"Name": "unless-stopped"}});
+    crate::stored_request::Amendment::Update(&update).record(&mut sample.definition);
+    let mut reported = reported();
+    reported["HostConfig"]["ShmSize"] = 64.into();
+    reported["HostConfig"]["LogConfig"] =
+        json!({"Type": "json-file", "Config": {"max-size": "1m"}});
+
+    let mut shown = inspect(&sample.view(), reported, &Value::Null);
+
+    let expected = json!({"Init": false, "NanoCpus": 333_333_333, "ShmSize": 64, "CapAdd": null, "Dns": null,
+        "NetworkMode": "front", "LogConfig": {"Type": "json-file", "Config": {}},
+        "RestartPolicy": {"Name": "unless-stopped", "MaximumRetryCount": 0}});
+    for (key, value) in expected.as_object().unwrap() {
+        assert_eq!(&shown["HostConfig"][key], value, "{key}");
+    }
+    assert_eq!(shown["Config"]["Env"], json!(["constraint:node==a"]));
+    super::mask_for_viewer(&mut shown);
+    assert!(!shown.to_string().contains("hunter2"), "{shown}");
 }
 
 #[test]

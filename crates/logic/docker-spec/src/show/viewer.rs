@@ -68,7 +68,9 @@ fn mask_below(parent: &str, value: &mut Value) {
                 mask(value)
             }
             ("Path", value) if is_process => mask(value),
-            ("Options", value) if is_volume || parent == "LogDriver" => mask(value),
+            ("Options", value) if is_volume || matches!(parent, "LogDriver" | "IPAM") => {
+                mask(value)
+            }
             ("Config", value) if parent == "LogConfig" => mask(value),
             ("Data", value) if parent == "Spec" => *value = MASK_IN_BASE64.into(),
             ("Description", value) if parent == "BuildCache" => mask(value),

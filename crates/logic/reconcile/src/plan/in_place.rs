@@ -26,7 +26,8 @@ pub(super) fn settings_digest(spec: &EngineSpec) -> String {
     let swap = (options.memory_swap, options.host_config.get("MemorySwap"));
     let limits = (options.pids_limit, swap, options.cpu_shares, &options.cpuset);
     let mut text = format!("{:?}", (name, networks, cpus, memory, memory_reservation, limits));
-    text.extend(options.network_options.iter().map(|it| format!("{it:?}")));
+    let maps = options.network_options.iter().chain(&options.updated_limits);
+    text.extend(maps.map(|it| format!("{it:?}")));
     format!("{:016x}", fnv1a(text.bytes()))
 }
 

@@ -92,7 +92,22 @@ options! {
     /// On a network that does not span nodes, also its `IPv4Address` and `IPv6Address`.
     network_options: Map { docker: ByHand, compose: Absent,
         swarm: Absent, change: InPlace }
+    /// Limits that override those in `hostConfig`, and whose change keeps a container with `keepContainer`:
+    /// `BlkioWeight`, `CpuPeriod`, `CpuQuota`, `CpuRealtimePeriod`, `CpuRealtimeRuntime` and `CpusetMems`.
+    updated_limits: Map { docker: ByHand, compose: Absent,
+        swarm: Absent, change: InPlace }
 }
+
+/// The keys that `updatedLimits` may have. `hostConfig` is part of the digest that identifies a container,
+/// so changing them there would replace it.
+pub const UPDATABLE_KEYS: [&str; 6] = [
+    "BlkioWeight",
+    "CpuPeriod",
+    "CpuQuota",
+    "CpuRealtimePeriod",
+    "CpuRealtimeRuntime",
+    "CpusetMems",
+];
 
 /// The keys that `hostConfig` may have, each with an example of its value. None of them concerns
 /// ownership, mounts, networks, ports or restarts, which `smr` must control.
@@ -144,6 +159,11 @@ impl EngineOptions {
         for options in self.network_options.values_mut().filter_map(|it| it.as_object_mut()) {
             options.retain(|key, _| !EXCLUSIVE_KEYS.contains(&key.as_str()));
         }
+    }
+
+    /// Returns the value that the engine gets for one of the [`HOST_CONFIG_KEYS`].
+    pub fn host_config_value(&self, key: &str) -> Option<&serde_json::Value> {
+        self.updated_limits.get(key).or_else(|| self.host_config.get(key))
     }
 
     /// Resets the limits that an engine can change on an existing container.

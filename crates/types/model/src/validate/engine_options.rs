@@ -1,11 +1,11 @@
-//! Validation of `hostConfig`, `networkOptions`, `links` and `stdinOnce`.
+//! Validation of `hostConfig`, `updatedLimits`, `networkOptions`, `links` and `stdinOnce`.
 
 use serde_json::Value;
 
 use super::{Problems, is_container_name};
 use crate::{
     parser::field_path,
-    spec::{EngineOptions, HOST_CONFIG_KEYS},
+    spec::{EngineOptions, HOST_CONFIG_KEYS, UPDATABLE_KEYS},
     suggest::nearest,
 };
 
@@ -33,6 +33,18 @@ pub(super) fn all(options: &EngineOptions, root: &str, problems: &mut Problems) 
             let message = format!("cannot be combined with `{own_field}`");
             problems.error(path, message, "remove one of the two");
         } else if !has_type_of(value, &serde_json::from_str(example).unwrap_or_default()) {
+            problems.error(path, "has the wrong type", &format!("write a value like `{example}`"));
+        }
+    }
+    for (key, value) in &options.updated_limits {
+        let path = field_path(&format!("{root}.updatedLimits"), key);
+        let mut updatable = HOST_CONFIG_KEYS.iter().filter(|it| UPDATABLE_KEYS.contains(&it.0));
+        let Some((_, example)) = updatable.find(|(known, _)| known == key) else {
+            let hint = format!("allowed: {}", UPDATABLE_KEYS.join(", "));
+            problems.error(path, "cannot be changed on an existing container", &hint);
+            continue;
+        };
+        if !has_type_of(value, &serde_json::from_str(example).unwrap_or_default()) {
             problems.error(path, "has the wrong type", &format!("write a value like `{example}`"));
         }
     }

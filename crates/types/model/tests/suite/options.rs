@@ -31,6 +31,7 @@ fn only_limits_with_code_to_update_them_change_in_place() {
         assert_eq!(options == EngineOptions::default(), option.change == OptionChange::InPlace);
         in_place.extend((option.change == OptionChange::InPlace).then(|| option.name()));
     }
-    let updated = ["pidsLimit", "memorySwap", "cpuShares", "cpuset", "networkOptions"];
+    let updated =
+        ["pidsLimit", "memorySwap", "cpuShares", "cpuset", "networkOptions", "updatedLimits"];
     assert_eq!(in_place, updated, "see `OptionChange::InPlace`");
 }
