@@ -1,6 +1,7 @@
 //! The surroundings of a node: packages, installation, systemd, SSH and other kernels.
 //! `cargo xtask test --platform` runs these.
 
+mod declarative;
 mod install;
 mod kernel_wireguard;
 mod machines;

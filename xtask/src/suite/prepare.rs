@@ -4,7 +4,7 @@ use std::{panic::resume_unwind, thread};
 
 use anyhow::{Result, ensure};
 use smr_integration::{
-    BackupServer, DockerVersion, compose, images, prepare_peers,
+    BackupServer, DeclarativeTools, DockerVersion, compose, images, prepare_peers,
     vm::{self, Kernel, Release},
 };
 
@@ -39,6 +39,7 @@ pub(crate) fn prepare() -> Result<()> {
     prepare_large_images()?;
     // Tests package the binaries of releases.
     apt::ensure(&[apt::RELEASES])?;
+    DeclarativeTools::get(&say)?;
     thread::scope(|scope| {
         let machines = scope.spawn(prepare_machines);
         prepare_programs().and(machines.join().unwrap_or_else(|panic| resume_unwind(panic)))
