@@ -68,6 +68,7 @@ declare namespace Api {
     parameter?: Parameter | null;
   }
   interface AppliedRelease {
+    emptyDirectories?: Array<string>;
     group?: string;
     number?: number;
     orphans?: Array<ObjectKey>;
@@ -491,6 +492,23 @@ declare namespace Api {
     image: string;
     state: ImageState;
   }
+  interface ImageCheckList {
+    items?: Array<ImageCheckView>;
+  }
+  interface ImageCheckView {
+    checked?: string | null;
+    due?: string | null;
+    error?: string;
+    group?: string;
+    image?: string;
+    name?: string;
+    newerDigest?: string;
+    newerTag?: string;
+    news?: ImageNews | null;
+    note?: string;
+    seen?: string | null;
+    tagsNote?: string;
+  }
   interface ImageForgotten {
     forgotten?: boolean;
   }
@@ -498,6 +516,12 @@ declare namespace Api {
     items: Array<Image>;
     revision?: number;
     stale?: boolean;
+  }
+  interface ImageNews {
+    help?: string;
+    message?: string;
+    state?: string;
+    time?: string;
   }
   interface ImagePush {
     arch?: string;
@@ -632,6 +656,14 @@ declare namespace Api {
     nodes?: Array<string>;
   }
   type Kind = "containers" | "configuration" | "resource" | "secret" | "network" | "volume" | "custom" | "gitops" | "certkey" | "httpauth" | "backuptarget";
+  interface ListedBackup {
+    bytes: number;
+    consistency: string;
+    id: string;
+    services: Array<string>;
+    subject: string;
+    time: string;
+  }
   interface Loss {
     editedBy?: string | null;
     key: ObjectKey;
@@ -841,6 +873,7 @@ declare namespace Api {
     addresses: Array<string>;
     arch?: string;
     availability?: Availability;
+    availabilitySince?: string | null;
     awaitsAddressHook?: boolean;
     commit?: string | null;
     cpus?: number;
@@ -911,6 +944,7 @@ declare namespace Api {
     addresses: Array<string>;
     arch?: string;
     availability?: Availability;
+    availabilitySince?: string | null;
     awaitsAddressHook?: boolean;
     commit?: string | null;
     cpus?: number;
@@ -1114,6 +1148,16 @@ declare namespace Api {
     undone?: string | null;
     version?: string;
   }
+  type ProjectAction = { type: "stop" } | { type: "start" } | { patch: VariablesPatch; type: "variables" } | { type: "backup" } | { type: "listBackups" } | { backup: string; type: "restore" };
+  interface ProjectActionRequest {
+    action: ProjectAction;
+    confirmed?: string | null;
+    dryRun?: boolean;
+  }
+  interface ProjectBackupList {
+    isPending: boolean;
+    items: Array<ListedBackup>;
+  }
   interface ProjectDataRequest {
     dryRun?: boolean;
     group?: string;
@@ -1129,6 +1173,12 @@ declare namespace Api {
     restores?: string;
     takesTurn?: boolean;
     with?: string;
+  }
+  interface ProjectPlan {
+    digest: string;
+    losses: Array<string>;
+    notes: Array<string>;
+    steps: Array<string>;
   }
   interface ProjectRestoreParts {
     fresh?: boolean;
@@ -1312,7 +1362,7 @@ declare namespace Api {
     kept?: CertificateInfo | null;
     revoked: Array<CertificateInfo>;
   }
-  type RiskCause = "data" | "shared_data" | "undeclared_members" | "members_together" | "standby_missing" | "manual_failover" | "no_quorum" | "no_other_node" | "replicas_together" | "one_replica" | "unknown";
+  type RiskCause = "data" | "shared_data" | "undeclared_members" | "one_member" | "members_together" | "standby_missing" | "manual_failover" | "no_quorum" | "no_other_node" | "replicas_together" | "one_replica" | "unknown";
   interface RollbackRequest {
     dryRun?: boolean;
     objects?: Array<ObjectKey>;
@@ -1321,6 +1371,7 @@ declare namespace Api {
     to?: number | null;
   }
   interface RollbackResponse {
+    losses?: Array<Loss>;
     releases?: Array<AppliedRelease>;
     results?: Array<RollbackResult>;
     revision?: number;
