@@ -79,7 +79,7 @@ export function dialog() {
       h("h2", { id: "question" }, asked.title),
       asked.effect?.(),
       asked.error && problem(asked.error),
-      asked.typed !== undefined && h("label", { class: "typed" }, "Type ", h("code", null, asked.typed), " to confirm",
+      asked.typed !== undefined && h("label", { class: "typed" }, h("span", null, "Type ", h("code", null, asked.typed), " to confirm"),
         h("input", { value: asked.text ?? "", autocomplete: "off", oninput: (/** @type {any} */ event) => { asked.text = event.target.value; changed(); } })),
       asked.command && h("details", null, h("summary", null, "Equivalent command"), command(asked.command())),
       h("div", { class: "buttons" },

@@ -34,7 +34,7 @@ function section(title, buttons, ...content) {
   return h("section", { key: title, class: title.toLowerCase() }, heading, content);
 }
 
-/** Renders the names of the variables. No page gets their values. @param {string} group */
+/** Renders the names of the variables, without their values. @param {string} group */
 export function variables(group) {
   const answer = ask(`projects/${encodeURIComponent(group)}/variables`, every(5));
   // A node of the previous release stores none.
