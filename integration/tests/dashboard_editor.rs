@@ -91,7 +91,7 @@ fn a_change_of_a_colleague_is_shown_and_kept(node: &Node<'_>, browser: &Browser)
     browser.click("main button:enabled", "Apply").unwrap();
     browser.wait("no editor", "document.querySelector('.editor') === null").unwrap();
     let stored = node.ok(&["get", "containers/shop/web"]).unwrap();
-    assert!(stored.contains("MINE=ab") && stored.contains("replicas: 2"), "{stored}");
+    assert!(stored.contains("MINE=ab") && stored.contains("\"replicas\": 2"), "{stored}");
 }
 
 #[test]

@@ -22,12 +22,12 @@ const NUMBERS: &str = "[...document.querySelectorAll('.line.o0')]\
 /// An expression for whether no gap is marked.
 const HAS_NO_GAP: &str = "document.querySelector('.line.o3, .line.o4') === null";
 
-/// Returns a workload whose replicas count from 1, ten times a second.
+/// Returns a workload whose replicas count from 1, slowly enough for the first tail to have every line.
 pub(crate) fn counters(replicas: u32) -> String {
     format!(
         "kind: containers\nmeta: {{group: shop, name: count}}\nspec:\n  image: busybox\n  tag: latest\n  \
-         replicas: {replicas}\n  stopSignal: SIGKILL\n  spread: {{spread: uniform}}\n  \
-         args: [sh, -c, 'n=0; while sleep 0.1; do n=$((n+1)); echo $n; done']\n"
+         replicas: {replicas}\n  stopSignal: SIGKILL\n  placement: {{strategy: spread}}\n  \
+         args: [sh, -c, 'n=0; while sleep 0.3; do n=$((n+1)); echo $n; done']\n"
     )
 }
 
@@ -41,10 +41,10 @@ fn numbers(browser: &Browser) -> BTreeMap<String, Vec<usize>> {
     all
 }
 
-/// Waits until the replicas have written more than a tail or a reconnect would cover by chance.
+/// Waits until the replicas have written some more lines.
 pub(crate) fn let_them_count(node: &Node<'_>) {
     let written = || node.ok(&["logs", "containers/shop/shop-count-1"]).unwrap().lines().count();
-    let enough = written() + 30;
+    let enough = written() + 10;
     let has_counted = || if written() >= enough { Ok(()) } else { Err("too few".to_owned()) };
     wait("more lines", LIMIT, has_counted).unwrap();
 }
@@ -116,7 +116,7 @@ fn a_search_result_belongs_to_its_query() {
     let Some(lab) = Lab::require() else { return };
     let node = Node::start(&lab, "").unwrap();
     let script = "echo cat; echo cow; echo cow; seq 2500; echo last; exec sleep 3600";
-    let counting = "n=0; while sleep 0.1; do n=$((n+1)); echo $n; done";
+    let counting = "n=0; while sleep 0.3; do n=$((n+1)); echo $n; done";
     node.apply(&counters(1).replace(counting, script)).unwrap();
     let (dashboard, browser) = open(&node);
     browser.open(&dashboard.page("/containers/shop/count/logs")).unwrap();

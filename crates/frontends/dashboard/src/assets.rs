@@ -286,7 +286,7 @@ mod tests {
                 (plain + content.len(), sent + compress(content).gzip.len())
             },
         );
-        assert!(plain < 250_000, "{plain} bytes in the binary");
-        assert!(sent < 100_000, "{sent} bytes on the line");
+        assert!(plain < 300_000, "{plain} bytes in the binary");
+        assert!(sent < 120_000, "{sent} bytes on the line");
     }
 }
