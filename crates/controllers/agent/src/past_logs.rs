@@ -200,7 +200,6 @@ pub(crate) fn ending(
 ) -> String {
     let time = container.finished_at.max(last).unwrap_or_else(Timestamp::now)
         + SignedDuration::from_nanos(1);
-    let generation = container.ownership.as_ref().map_or(0, |it| it.generation);
     let how = if was_stopped {
         "was stopped".to_owned()
     } else {
@@ -210,7 +209,7 @@ pub(crate) fn ending(
     let cut = if is_cut { "; only the end of its log is kept" } else { "" };
     let is_init = container.ownership.as_ref().is_some_and(|it| it.role == Role::Init);
     let what = if is_init { "init container" } else { "container" };
-    format!("{time:.9} the {what} of generation {generation} {how}{memory}{cut}\n")
+    format!("{time:.9} the {what} {how}{memory}{cut}\n")
 }
 
 /// Splits the engine's timestamp off a line.

@@ -38,6 +38,8 @@ export class LogView {
     this.outages = new Map();
     /** @type {Map<string, number>} */
     this.colours = new Map();
+    /** What to show in place of the generated name of a replica. @type {Map<string, string>} */
+    this.labels = new Map();
     /** @type {RegExp | null} */
     this.find = null;
     this.only = false;
@@ -151,7 +153,7 @@ export class LogView {
     row.className = `line o${line.origin} c${this.colours.get(line.replica)} ${parts.length ? "found" : ""}`;
     row.hidden = this.only && this.find !== null && parts.length === 0 && line.origin < NOTE;
     const time = span("when", new Date(line.time).toLocaleTimeString("en-GB") + line.time.slice(19, 23));
-    row.replaceChildren(time, span("who", line.replica), text);
+    row.replaceChildren(time, span("who", this.labels.get(line.replica) ?? line.replica), text);
   }
 
   /** All lines as plain text. */

@@ -2,7 +2,7 @@
 
 import { path, withQuery } from "./address.js";
 import { h } from "./dom.js";
-import { isDockerContainer, shownName, word } from "./model.js";
+import { isDockerContainer, shownName, stepOf, word } from "./model.js";
 import { prose } from "./prose.js";
 import { session } from "./session.js";
 import { changed, lists } from "./store.js";
@@ -26,6 +26,16 @@ export const link = (href, ...children) => h("a", { href }, children);
 
 /** Returns the group and name that users know an object by. @param {string} kind @param {string} group @param {string} name */
 export const nameOf = (kind, group, name) => shownName({ group, name }, kind === "containers" ? lists.objects.get(`${group}/${name}`) : undefined);
+
+/**
+ * Describes an object as `smrctl` does if it is a step: `step of web`, `step of web (no. 2)`.
+ * @param {{group: string, name: string}} key
+ */
+export function stepLabel({ group, name }) {
+  const service = stepOf(lists.objects.get(`${group}/${name}`));
+  const number = name.slice(name.lastIndexOf("-") + 1);
+  return service && `step of ${service}${number === "1" ? "" : ` (no. ${number})`}`;
+}
 
 /** Returns whether an object is a Docker container, whose only replica needs no name. @param {string} group @param {string} name */
 export const isSingle = (group, name) => isDockerContainer(lists.objects.get(`${group}/${name}`));

@@ -3,7 +3,7 @@
 import { h } from "../dom.js";
 import { LogReader, MAX_SOURCES } from "../log_reader.js";
 import { fullName, shortName } from "../model.js";
-import { button, check, choose, find, select } from "../parts.js";
+import { button, check, choose, find, select, stepLabel } from "../parts.js";
 import { prose } from "../prose.js";
 import { atNode, session } from "../session.js";
 import { changed, stream } from "../store.js";
@@ -14,6 +14,7 @@ import { allJobs } from "./jobs.js";
  * @property {string} name
  * @property {string} group
  * @property {Api.ReplicaStatus[]} replicas
+ * @property {boolean} [isProject] whether the lines name their replicas as their project does
  * @property {[string, number]} [run] the job and number of a run
  * @property {number} tail the total number of lines to begin with
  */
@@ -93,6 +94,9 @@ function mount(place) {
   };
 }
 
+/** @param {Api.ReplicaStatus} replica */
+const label = (replica) => stepLabel(replica.key) || shortName(replica);
+
 /** @param {Record<string, string>} query @param {LogSource} source */
 const chosenReplica = ({ r }, { replicas }) => replicas.find((it) => fullName(it) === r);
 
@@ -119,6 +123,9 @@ function update(place, query, source) {
     reader = new LogReader(key, { ...range, run, follow: !searched });
   }
   if (reader.view.place !== place) reader.view.attach(place);
+  if (source.isProject) {
+    for (const it of replicas) reader.view.labels.set(fullName(it), label(it));
+  }
 
   // A service stands for its future replicas too, so a scale does not interrupt its log.
   const isWhole = !chosen && shown.length === replicas.length;
@@ -138,7 +145,7 @@ function filters(query, { name, replicas, run }, current) {
   const { find: text = "", only, since = "", r = "", wrap, times = "1" } = query;
   const all = replicas.length > MAX_SOURCES ? `first ${MAX_SOURCES}` : `all ${replicas.length}`;
   /** @type {[string, string][]} */
-  const names = replicas.map((it) => [fullName(it), shortName(it)]);
+  const names = replicas.map((it) => [fullName(it), label(it)]);
   /** @type {[string, string][]} */
   const periods = Object.entries(PERIODS).map(([key, [title]]) => [key, title]);
 

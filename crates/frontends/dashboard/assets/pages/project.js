@@ -106,6 +106,7 @@ const concerns = (need, name, works) =>
  */
 function logs(name, works, query) {
   const replicas = works.flatMap((work) => work.replicas);
-  const panel = logPanel(query, { name, group: works[0].group, replicas, tail: LOG_TAIL });
+  const source = { name, group: works[0].group, replicas, tail: LOG_TAIL };
+  const panel = logPanel(query, { ...source, isProject: true });
   return h("section", { key: "logs", class: "project-logs" }, h("h2", null, "Logs"), panel);
 }

@@ -2,7 +2,7 @@
 
 import { RESOURCES, TRAFFIC, charts } from "../charts.js";
 import { h } from "../dom.js";
-import { answered, button, choose, nameList, nothing, pill, select } from "../parts.js";
+import { answered, button, choose, nameList, nothing, pill, select, stepLabel } from "../parts.js";
 import { clock, condensed, incidents, serverErrors } from "../past.js";
 import { prose } from "../prose.js";
 import { ask, every, lists } from "../store.js";
@@ -18,6 +18,9 @@ const LIMITS = { failures: 12, changes: 3 };
 
 const LEGEND = [["busy", "change"], ["bad", "failure"], ["warn", "node"]];
 
+/** @param {{group: string, name: string}} shown */
+const label = (shown) => stepLabel(shown) || shown.name;
+
 /**
  * @param {string} name
  * @param {Workload[]} all
@@ -32,7 +35,7 @@ export function projectHistory(name, all, { service = "", hours = "24", more }) 
   /** @type {Record<string, Api.UsagePeriod[]>} */
   const periods = usage.data?.series ?? {};
   const series = works.map(({ key }) => (periods[key] ?? []).filter((it) => it.time + 300 > since));
-  const marks = incidents(events(name, service, since), (it) => shownSubject(it).name);
+  const marks = incidents(events(name, service, since), (it) => label(shownSubject(it)));
   const errors = works.flatMap((work, at) => serverErrors(work.shown.name, series[at], now));
   const hasRoutes = works.some((work) => work.object?.definition.spec.routes);
   return h(
@@ -59,7 +62,7 @@ export function projectHistory(name, all, { service = "", hours = "24", more }) 
  */
 function heading(works, service, hours) {
   /** @type {[string, string][]} */
-  const services = works.map(({ shown }) => [shown.name, shown.name]);
+  const services = works.map(({ shown }) => [shown.name, label(shown)]);
   const legend = LEGEND.map(([level, text]) => [h("i", { class: level }), text]);
   return h(
     "div",

@@ -2,7 +2,7 @@
 
 use futures_util::TryStreamExt as _;
 use jiff::Timestamp;
-use smr_model::{ReasonCode, ReplicaState, ReplicaStatus};
+use smr_model::{ReasonCode, ReplicaState, ReplicaStatus, vocabulary};
 use smr_wire::ApiError;
 
 use super::{BATCH_DELAY, Feed, Outbox, RETRY_DELAY};
@@ -91,5 +91,6 @@ fn why_not_running(status: &ReplicaStatus) -> Option<String> {
     let reason = status.reason.as_ref()?;
     let may_be_running = matches!(status.state, Start | ReadinessCheck | ReadinessReady | Running);
     let is_in_log = matches!(reason.code, ReasonCode::Exited | ReasonCode::Completed);
-    (!may_be_running && !is_in_log).then(|| format!("{}: {}", status.state, reason.message))
+    let state = vocabulary::state(status.state.as_str());
+    (!may_be_running && !is_in_log).then(|| format!("{state}: {}", reason.message))
 }
