@@ -151,6 +151,7 @@ fn services_are_stopped_started_scaled_and_read_as_in_compose() -> Result<()> {
 
     says("smrctl scale web=3 --wait", &["shop/web: 3 replicas", "3/3", "web is ready", "exit 0"])?;
     says("smrctl restart db --wait", &["shop/db: restarting", "db is ready", "exit 0"])?;
+    says("smrctl restart web --wait", &["shop/web: restarting", "3/3", "exit 0"])?;
     says("smrctl restart web-2 --wait", &["shop/web-2: restarting", "exit 0"])
 }
 
@@ -184,10 +185,11 @@ fn the_page_of_a_project_has_its_words() -> Result<()> {
     browser.open(&dashboard.page("/projects/shop"))?;
     let inspect = |shown: &[&str]| -> Result<()> {
         shown.iter().try_for_each(|text| browser.wait_text("main", text))?;
-        let text = browser.eval("document.querySelector('main').innerText")?;
+        let text = browser.eval("document.querySelector('main').textContent")?;
         assert_project_words("the page", text.as_str().unwrap());
         Ok(())
     };
+    browser.wait_text(".line .who", "step of web")?;
     inspect(&["Release 2", "failed", "no MAIL_HOST"])?;
 
     laptop.ok("smrctl rollback --wait")?;

@@ -30,8 +30,10 @@ async fn targets(
 ) -> Result<Vec<ObjectRef>, Error> {
     let mut targets = Vec::new();
     for resource in std::iter::once(first).chain(more) {
-        let services = services_of_project(settings, resource, &is_meant).await?;
-        targets.extend(services.unwrap_or_else(|| vec![resource.clone()]));
+        match services_of_project(settings, resource, &is_meant).await? {
+            Some(services) => targets.extend(services),
+            None => targets.push(with_own_project(settings, resource).await?),
+        }
     }
     if targets.is_empty() {
         settings
@@ -39,6 +41,16 @@ async fn targets(
             .note("note: no service of the project is in a state that this would change");
     }
     Ok(targets)
+}
+
+/// Gives the bare name of a service its project, so that it means the whole service and not one replica.
+async fn with_own_project(settings: &Settings, resource: &ObjectRef) -> Result<ObjectRef, Error> {
+    if resource.group.is_some() {
+        return Ok(resource.clone());
+    }
+    // A Docker name resolves to a full key, and keeps meaning its container.
+    let resolved = crate::names::resolve(settings, resource).await?;
+    Ok(if resolved.is_kind_implied { resolved } else { resource.clone() })
 }
 
 /// Stops replicas, and waits until their containers have exited.

@@ -250,8 +250,11 @@ pub(super) fn failure(
     };
 
     // A release that has only added services, as a rename does, leaves a rollback nothing to return to.
+    let is_created = |key: &ObjectKey| {
+        history.iter().any(|it| it.number == release && it.created.contains(&key.name))
+    };
     let only_adds =
-        history.iter().any(|it| it.number == release && it.changed.is_subset(&it.created));
+        wait.wanted.keys().filter(|it| it.group == *group && is_changed(it)).all(is_created);
     let fix =
         if wait.occasion == Occasion::Sync { "commit a fix" } else { "fix it and run `smrctl up`" };
     let hint = if is_release && previous.is_some() && !only_adds {
@@ -333,7 +336,8 @@ mod tests {
     fn a_rollback_is_advised_only_where_it_has_something_to_return_to() {
         let advises_rollback = |wait: &ReadinessWait, created: &[&str]| {
             let created = created.iter().map(|name| (*name).to_owned()).collect();
-            let changed = ["web".to_owned()].into();
+            // An unchanged service counts as changed while the release before is monitored.
+            let changed = ["db", "web"].map(str::to_owned).into();
             let history = [
                 ProjectRelease { number: 8, changed, created, ..ProjectRelease::default() },
                 ProjectRelease {
@@ -348,7 +352,7 @@ mod tests {
 
         let mut wait = wait();
         assert!(advises_rollback(&wait, &[]));
-        assert!(!advises_rollback(&wait, &["web"]), "a rename");
+        assert!(!advises_rollback(&wait, &["web", "web-pre-1", "worker"]), "a rename");
         wait.occasion = Occasion::Adjustment;
         assert!(!advises_rollback(&wait, &[]), "it would undo a release that has worked");
     }

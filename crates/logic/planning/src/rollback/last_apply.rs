@@ -80,8 +80,13 @@ impl Records {
         };
         let Some(gone) = good.services.keys().find(is_gone) else { return Ok(()) };
 
-        let updated = last.changed.difference(&last.created).filter(|it| !last.steps.contains(*it));
-        let updated: Vec<String> = updated.map(|name| format!("{group}/{name}")).collect();
+        let is_updated = |it: &&LastChange| {
+            !it.is_first
+                && it.step_of.is_none()
+                && self.release_of(&it.key.name, it.generation) == Some(last.number)
+        };
+        let updated: Vec<String> =
+            changes.iter().filter(is_updated).map(|it| it.key.service().to_string()).collect();
         let problem = format!(
             "release {} has removed `{group}/{gone}`, which a rollback cannot bring back",
             last.number
