@@ -60,14 +60,20 @@ impl Records {
     /// A removal erases a service with its secrets, so nothing can bring it back. The earlier code would run
     /// without it, and after an apply that has only removed, the one before that would be undone.
     fn refuse_across_removal(&self, group: &str, changes: &[LastChange]) -> Result<(), Error> {
-        // A release that has not become ready has removed nothing.
-        let is_ready =
-            |it: &ProjectRelease| it.changed.is_empty() || it.status.state == ReleaseState::Ready;
         let [last, earlier @ ..] = &self.0[..] else { return Ok(()) };
+        let is_of_last =
+            |it: &LastChange| self.release_of(&it.key.name, it.generation) == Some(last.number);
         let is_superseded = |it: &LastChange| {
             last.services.get(&it.key.name).is_some_and(|released| *released < it.generation)
         };
-        if !is_ready(last) || !last.rollbacks.is_empty() || changes.iter().any(is_superseded) {
+
+        // Orphans go once a release is ready, or at once if it changes nothing else. A failure must stay reversible.
+        let has_removed = match last.status.state {
+            ReleaseState::Ready => true,
+            ReleaseState::Failed => false,
+            _ => !changes.iter().any(is_of_last),
+        };
+        if !has_removed || !last.rollbacks.is_empty() || changes.iter().any(is_superseded) {
             return Ok(());
         }
 
@@ -80,11 +86,7 @@ impl Records {
         };
         let Some(gone) = good.services.keys().find(is_gone) else { return Ok(()) };
 
-        let is_updated = |it: &&LastChange| {
-            !it.is_first
-                && it.step_of.is_none()
-                && self.release_of(&it.key.name, it.generation) == Some(last.number)
-        };
+        let is_updated = |it: &&LastChange| !it.is_first && it.step_of.is_none() && is_of_last(it);
         let updated: Vec<String> =
             changes.iter().filter(is_updated).map(|it| it.key.service().to_string()).collect();
         let problem = format!(
