@@ -16,8 +16,9 @@ use crate::{Lab, docker::encode, process, ready::tail, wait};
 /// The registry's address. Engines use plain HTTP for this host name.
 pub const ADDRESS: &str = "localhost:5000";
 
-/// The manifest media type of images pushed by the Docker client.
-const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
+/// The media types of what engines push: that depends on their image store.
+const MANIFESTS: &str = "application/vnd.docker.distribution.manifest.v2+json, \
+    application/vnd.oci.image.manifest.v1+json, application/vnd.oci.image.index.v1+json";
 
 /// Binaries required in addition to those of a lab.
 const PROGRAMS: &[&str] = &["docker-registry", "htpasswd"];
@@ -162,8 +163,9 @@ impl<'lab> Registry<'lab> {
         let url = |tag: &str| format!("http://{ADDRESS}/v2/{repository}/manifests/{tag}");
         let manifest = self.dir.join("manifest.json");
         let file = manifest.to_string_lossy();
-        self.lab.curl(&["-f", "-H", &format!("Accept: {MANIFEST}"), "-o", &file, &url(old)])?;
-        let (kind, body) = (format!("Content-Type: {MANIFEST}"), format!("@{file}"));
+        let accept = format!("Accept: {MANIFESTS}");
+        let get = ["-f", "-H", &accept, "-w", "%{content_type}", "-o", &file, &url(old)];
+        let (kind, body) = (format!("Content-Type: {}", self.lab.curl(&get)?), format!("@{file}"));
         let put = ["-fi", "-X", "PUT", "-H", &kind, "--data-binary", &body, &url(tag)];
         let answer = self.lab.curl(&put)?;
         let digest = answer.lines().find_map(|line| {

@@ -156,6 +156,10 @@ fn an_update_outlasts_a_moving_tag_and_the_loss_of_its_leader_in_each_step() -> 
     // A new term has nothing but the stored rows, on whichever node it begins.
     let lose_leader = |node: &mut Node<'_>| node.kill().and_then(|()| node.restart());
 
+    let backup_runs = |node: &Client| {
+        wait_output(node, &["job", "history", "wiki/web/volume.backup"], "running", true)
+    };
+
     // While it asks the registry.
     registry.freeze()?;
     server.set_frozen(true)?;
@@ -165,16 +169,21 @@ fn an_update_outlasts_a_moving_tag_and_the_loss_of_its_leader_in_each_step() -> 
     registry.thaw()?;
     node.restart()?;
 
-    // During the backup, when the tag moves too.
-    wait_output(&node, &["operation", "ls"], "wiki/web/backup/1", true)?;
-    move_tag(&registry, "bad")?;
+    // During the backup. This node makes it too, so it fails.
+    backup_runs(&node)?;
     lose_leader(&mut node)?;
+    server.set_frozen(false)?;
+    assert_run(&node, "failed", "nothing is released, because the backup has failed");
     assert_eq!(sh(&node, WEB, "cat /version")?, "first\n");
 
-    // Between the backup and the release.
+    // Between the backup and the release, after the tag has moved.
+    server.set_frozen(true)?;
+    node.ok(&["job", "run", JOB])?;
+    backup_runs(&node)?;
+    move_tag(&registry, "bad")?;
     registry.freeze()?;
     server.set_frozen(false)?;
-    node.ok(&["operation", "wait", "wiki/web/backup/1"])?;
+    node.ok(&["operation", "wait", "wiki/web/backup/2"])?;
     node.kill()?;
     registry.thaw()?;
     node.restart()?;
@@ -191,7 +200,8 @@ fn an_update_outlasts_a_moving_tag_and_the_loss_of_its_leader_in_each_step() -> 
 
     assert_run(&node, "completed", "after the backup");
     wait_version(&node, "good")?;
-    assert_eq!((releases(&node)?, backups::snapshots(&node, "wiki")?.len()), (1, 1));
+    assert_eq!(releases(&node)?, 1);
+    assert!(!node.ok(&["operation", "ls"])?.contains("wiki/web/backup/3"));
     assert_eq!(sh(&node, WEB, "cat /data/row")?, "kept\n");
     Ok(())
 }
@@ -231,9 +241,11 @@ fn a_revoked_login_a_rate_limit_and_endless_tags_leave_the_site_running() -> Res
     };
     registry.push("wiki/app:1", "first")?;
     let node = Node::start(&lab, "")?;
-    let login = "x-smr: {registryAuth: Y2k6enEtcGFzc3dvcmQ=}";
-    let file = project("", login);
-    deploy(&node, file.split_once("  worker:").context("the worker")?.0)?;
+    let (key, login) = ("meta: {group: wiki, name: web}", "registryAuth: Y2k6enEtcGFzc3dvcmQ=");
+    node.apply(&format!(
+        "kind: containers\n{key}\nspec: {{image: 'localhost:5000/wiki/app', tag: '1', {login}, \
+         args: [sleep, '3600'], stopSignal: SIGKILL, autoUpdate: '@yearly'}}\n"
+    ))?;
     update(&node, "completed", "is up to date");
     let container = lab.docker().inspect("wiki-web-1")?;
 

@@ -22,6 +22,8 @@ use smr_model::{
 
 pub use self::checks::{Finding, TagAnswer, has_version, newer_tag, record_answer};
 
+/// `apply --wait` returns while its replicas are still monitored, and a run just after it should not be skipped.
+const ROLLOUT_PATIENCE: SignedDuration = SignedDuration::from_mins(2);
 /// Updates take turns, so one whose backup hangs must not hold up the others for good.
 const BACKUP_LIMIT: SignedDuration = SignedDuration::from_hours(6);
 /// The same for a release that neither becomes ready nor fails.
@@ -108,8 +110,8 @@ pub struct UpdateFacts<'a> {
     pub users: &'a [ImageUser],
     /// Why no registry is asked about its image.
     pub obstacle: Option<&'a str>,
-    /// A service whose rollout is unfinished, and that a release would affect.
-    pub unsettled: Option<&'a str>,
+    /// A service that a release would affect and whose rollout is unfinished, with its verdict.
+    pub unsettled: Option<(&'a str, ReleaseState)>,
     /// The project's backup.
     pub backup: &'a BackupProgress,
     /// The previous step.
@@ -178,7 +180,11 @@ impl<'a> UpdateFacts<'a> {
         if let Some(obstacle) = self.obstacle {
             return self.end(Skipped, obstacle);
         }
-        if let Some(name) = self.unsettled.filter(|_| !self.settings.notify) {
+        if let Some((name, state)) = self.unsettled.filter(|_| !self.settings.notify) {
+            let is_going = matches!(state, ReleaseState::Progressing | ReleaseState::Monitoring);
+            if is_going && self.now.duration_since(self.run.due) < ROLLOUT_PATIENCE {
+                return UpdateStep::Wait;
+            }
             return self.end(Skipped, &format!("the rollout of `{group}/{name}` is not ready"));
         }
         if *self.attempt != Attempt::Asked {

@@ -200,7 +200,7 @@ impl<'a> ImagesHandle<'a> {
         self,
         services: &'s Services,
         users: &[ImageUser],
-    ) -> Result<Option<&'s str>, Error> {
+    ) -> Result<Option<(&'s str, ReleaseState)>, Error> {
         for service in services.all.iter().filter(|it| !it.user.is_step) {
             let name = &service.user.name;
             let is_held = services.release.as_ref().is_some_and(|it| it.gates.contains_key(name));
@@ -214,7 +214,7 @@ impl<'a> ImagesHandle<'a> {
             if verdict.status.state != ReleaseState::Ready
                 && verdict.last_ready < service.user.generation
             {
-                return Ok(Some(name));
+                return Ok(Some((name, verdict.status.state)));
             }
         }
         Ok(None)

@@ -25,6 +25,8 @@ struct World {
     tag: String,
     is_registry_down: bool,
     is_target_down: bool,
+    /// The verdict on a rollout of `web` that a user has started.
+    rollout: Option<ReleaseState>,
     releases: Vec<String>,
 }
 
@@ -91,7 +93,7 @@ impl World {
             check,
             users,
             obstacle: None,
-            unsettled: None,
+            unsettled: self.rollout.map(|state| ("web", state)),
             backup,
             attempt,
         };
@@ -198,6 +200,19 @@ fn nothing_is_released_without_a_backup_and_the_next_run_tries_again() {
     world.is_target_down = false;
     world.run_with(GOOD);
     assert_eq!(world.releases, [GOOD]);
+}
+
+#[test]
+fn a_run_waits_a_while_for_a_rollout_unless_that_has_stopped() {
+    let mut world = World::new(false);
+    world.rollout = Some(ReleaseState::Failed);
+    assert_eq!((world.run_with(GOOD).state, world.now), (Skipped, world.run.due));
+
+    world.rollout = Some(ReleaseState::Monitoring);
+    world.start_run();
+    assert_eq!(world.step(), None);
+    world.now += ROLLOUT_PATIENCE;
+    assert_eq!(world.step().map(|it| it.state), Some(Skipped));
 }
 
 #[test]
