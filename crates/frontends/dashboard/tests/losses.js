@@ -2,6 +2,7 @@
 // elements as data, so it needs only a few of the browser's globals.
 
 import assert from "node:assert/strict";
+import { registerHooks } from "node:module";
 import { test } from "node:test";
 
 const browser = {
@@ -17,9 +18,21 @@ for (const [name, value] of Object.entries(browser)) {
   Object.defineProperty(globalThis, name, { value });
 }
 
+// CodeMirror needs a real browser. Its stand-in lets a test type with `place.type`.
+const source = `export async function openCodeEditor(place, label, type) {
+  place.type = type;
+  return { setText() {}, mark() {} };
+}`;
+registerHooks({
+  load(url, context, next) {
+    const isStandIn = url.endsWith("/code_editor.js");
+    return isStandIn ? { format: "module", source, shortCircuit: true } : next(url, context);
+  },
+});
+
 const { lists, onChange, versions } = await import("../assets/store.js");
 const { gitops } = await import("../assets/pages/gitops.js");
-const { editor } = await import("../assets/pages/object.js");
+const { editor } = await import("../assets/editor.js");
 
 const elements = (page) =>
   [page].flat(9).filter(Boolean).flatMap((it) => [it, ...elements(it.children)]);
@@ -54,11 +67,12 @@ test("the editor shows the losses of its preview, and applies no more than those
     const results = [{ key, action: "updated" }];
     return Response.json({ results, losses: losing("its route"), confirmation: "d1" });
   };
-  const page = () => editor("new", "", () => null);
+  const page = () => editor("", "", () => null);
 
-  const input = elements(page()).find((it) => it.tag === "textarea");
-  input.props.oninput({ target: { value: "edited" } });
-  await new Promise(onChange);
+  const place = {};
+  elements(page()).find((it) => it.props.mount).props.mount(place);
+  place.type("edited");
+  while (text(page()).includes("validated as you type")) await new Promise(onChange);
   assert.match(text(page()), /web loses its route/);
 
   const apply = elements(page()).find((it) => it.tag === "button" && text(it) === "Apply");

@@ -307,7 +307,8 @@ async fn told(cluster: Played) {
             assert_eq!(output["changes"]["reset"], false);
         }
     }
-    assert_eq!((replicas(&later), &later.last().unwrap()[2]["restarts"]), (1, &json!(1)));
+    let changed = later.iter().find(|item| item[0] == "replicas").unwrap();
+    assert_eq!((replicas(&later), &changed[2]["restarts"]), (1, &json!(1)));
 
     // Logs of two replicas, in timestamp order.
     let wanted = json!({"logs": {"id": 7, "of": ["shop/web/1", "shop/web/2"], "follow": false}});
