@@ -23,6 +23,9 @@ const TASKS_LABEL: &[u8] = b"\x05tasks";
 /// The group under which network aliases are indexed. No group of containers has an underscore.
 pub(super) const ALIAS_GROUP: &[u8] = b"\x06_alias";
 
+/// The group of the containers of `docker run`.
+const DOCKER_GROUP: &[u8] = b"\x06docker";
+
 /// Part of a name in wire form, without the root label.
 type Labels = Box<[u8]>;
 
@@ -71,6 +74,17 @@ impl ClientContainer {
             links: Vec::new(),
             own_names: None,
         })
+    }
+
+    /// Returns whether `NETWORK` or `GROUP.NETWORK` begins one of the container's search domains.
+    ///
+    /// Those are fixed when it is created, and `docker network connect` changes its networks later.
+    /// A container of `docker run` may therefore search the domains of any network.
+    fn searches(&self, scope: &[u8]) -> bool {
+        let is_own = |group: &[u8]| group.is_empty() || *group == *self.group;
+        let mut groups = self.networks.iter().filter_map(|it| scope.strip_suffix(&**it));
+        let is_docker_run = *self.group == *DOCKER_GROUP && !scope.is_empty();
+        groups.any(is_own) || (is_docker_run && split_last(scope).is_none_or(|it| is_own(it.0)))
     }
 
     /// Answers the container's queries for these short names with its own address.
@@ -185,8 +199,7 @@ impl Zone {
             let scope = domain.strip_suffix(&**self.apexes.first()?)?;
             let scope =
                 scope.strip_suffix(SVC_LABEL.as_bytes())?.strip_suffix(&[SVC_LABEL.len() as u8])?;
-            let mut groups = client.networks.iter().filter_map(|it| scope.strip_suffix(&**it));
-            Some(groups.any(|group| group.is_empty() || *group == *client.group))
+            Some(client.searches(scope))
         };
         let is_asked = |alias: &Labels| {
             name.strip_prefix(&**alias)
@@ -214,8 +227,9 @@ impl Zone {
             return Some(node);
         }
         if let Some((label, scope)) = self.missed_search(name) {
-            let mut groups = client.networks.iter().filter_map(|it| scope.strip_suffix(&**it));
-            groups.find(|group| group.is_empty() || **group == *client.group)?;
+            if !client.searches(scope) {
+                return None;
+            }
             return self
                 .find_short(&[label, &[0]].concat(), client)
                 .filter(|it| it.has_addresses());
@@ -475,6 +489,12 @@ mod tests {
         assert_eq!(said(&zone, "shop", &["cluster"], "db"), "10.9.9.9");
         assert_eq!(said(&zone, "blog", &["one", "cluster"], "db"), "10.9.9.9");
         assert_eq!(said(&zone, "docker", &["one"], "stopped"), "");
+        // It was created on `cluster`, whose search domains it keeps.
+        let moved = ClientContainer::new("docker", ["one"]).unwrap();
+        for (name, is_found) in [("db.docker.cluster", true), ("db.shop.cluster", false)] {
+            let wire = name::absolute(&format!("{name}.svc.private")).unwrap();
+            assert_eq!(zone.find_short(&wire, &moved).is_some(), is_found, "{name}");
+        }
         // A link's alias exists only where its client can reach the linked container.
         for (network, name, is_found) in [
             ("one", "store", true),
