@@ -143,3 +143,20 @@ fn a_volume_is_found_on_its_node_and_removed_only_with_its_data() {
     ok(&cluster[1], "volume prune -f --filter all=1");
     assert_eq!(ok(&cluster[2], "volume ls -q"), "foreign\nshop-data");
 }
+
+#[test]
+fn a_helper_that_was_left_behind_keeps_no_volume_from_being_removed() {
+    let Some(rig) = Rig::require(1) else { return };
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let (node, engine): (&Client, _) = (&cluster[1], rig[1].docker());
+    ok(node, "run --rm -v data:/data busybox touch /data/file");
+    let mut labels = engine.call("GET", "/volumes/data", None).unwrap()["Labels"].take();
+    labels["smr.helper"] = "left".into();
+    let helper = serde_json::json!({"Image": "busybox", "Cmd": ["none"], "Labels": labels,
+        "HostConfig": {"Binds": ["data:/data"]}});
+    engine.call("POST", "/containers/create", Some(&helper)).unwrap();
+
+    ok(node, "volume rm data");
+
+    assert!(engine.call("GET", "/volumes/data", None).is_err());
+}

@@ -13,6 +13,7 @@ use smr_docker_spec::{ApiVersion, Query, resource::flag_filter, volume::Volume};
 
 use crate::{
     call::Call,
+    inspect::into_items,
     reply::{Failure, Reply, empty, json},
 };
 
@@ -125,7 +126,26 @@ impl Call {
             .with("filters", json!({ "volume": [name] }).to_string());
         let users =
             self.engine_json(id, Method::GET, &format!("/containers/json?{query}"), None).await?;
-        let user = users.get(0).map(|it| &it["Id"]).and_then(Value::as_str);
-        Ok(user.map(|user| format!("volume is in use - [{user}] on the engine of {node}")))
+        let users = into_items(users);
+        let id_of = |user: &Value| user["Id"].as_str().unwrap_or_default().to_owned();
+
+        // A check of the volume's contents that timed out leaves its helper, until the node's next sweep.
+        let is_leftover = |user: &Value| {
+            let labels = &user["Labels"];
+            user["State"] == "created"
+                && labels["smr.helper"].is_string()
+                && labels["smr.cluster"] == cluster.as_str()
+        };
+        if let Some(user) = users.iter().find(|it| !is_leftover(it)).map(id_of) {
+            return Ok(Some(format!("volume is in use - [{user}] on the engine of {node}")));
+        }
+        for helper in users.iter().map(id_of) {
+            let target = format!("/containers/{helper}?v=1");
+            match self.engine_json(id, Method::DELETE, &target, None).await {
+                Err(failure) if failure.status != StatusCode::NOT_FOUND => return Err(failure),
+                _ => {}
+            }
+        }
+        Ok(None)
     }
 }
