@@ -15,9 +15,11 @@
         name: data
         labels: {backup: daily}
 
+    # Each test host has another image under the tag `busybox`.
+    - community.docker.docker_image_tag: {name: "busybox:latest", repository: ["app:1"], existing_images: keep}
     - community.docker.docker_container:
         name: store
-        image: busybox:latest
+        image: app:1
         command: [sleep, "900"]
         stop_signal: SIGKILL
         env: {"constraint:node": "=n2", A: "1"}
@@ -29,7 +31,7 @@
         healthcheck: {test: [CMD-SHELL, "true"], interval: 5s}
     - community.docker.docker_container:
         name: app
-        image: busybox:latest
+        image: app:1
         command: [sleep, "900"]
         stop_signal: SIGKILL
         container_default_behavior: compatibility
@@ -40,7 +42,7 @@
         comparisons: {networks: strict}
     - community.docker.docker_container:
         name: web
-        image: busybox:latest
+        image: app:1
         command: [httpd, -f]
         stop_signal: SIGKILL
         published_ports: ["8031:80"]
