@@ -431,7 +431,13 @@ async fn a_renamed_database_keeps_the_name_that_the_running_code_needs() {
     assert!(!project.exists("db"));
 
     let error = refused_rollback(&project).await;
-    assert!(error.contains("depends on `containers/g/db`, which was removed"), "{error}");
+    assert!(error.contains("release 3 has removed `g/db`"), "{error}");
+
+    // Nor does its dependent go back alone.
+    let objects = vec![smr_model::ServiceKey::new("g", "web").object()];
+    let request = RollbackRequest { objects, ..RollbackRequest::default() };
+    let error = project.it.control.releases().roll_back(&request, &kim()).await.unwrap_err();
+    assert!(error.to_string().contains("depends on `containers/g/db`, which was"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
