@@ -269,8 +269,10 @@ fn every_command_takes_a_project_a_service_a_replica_and_this_directory() {
     assert_eq!(order, ["web-1: stopped", "web-2: stopped", "db-1: stopped"]);
     assert_eq!(node.ok(&["start", ".", "--wait"]).unwrap().lines().count(), 3);
 
+    node.ok(&["logs", "web"]).unwrap();
+    std::fs::remove_file(&file).unwrap();
     let error = node.smrctl(&["logs", "web"]).unwrap().stderr;
-    assert!(error.contains("write `my-shop/web`"), "{error}");
+    assert!(error.contains("write `my-shop/web`"), "outside of its directory: {error}");
 }
 
 #[test]
