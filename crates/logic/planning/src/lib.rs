@@ -15,6 +15,7 @@
 mod actor;
 mod apply;
 mod checks;
+mod credentials;
 mod diff;
 mod error;
 mod images;

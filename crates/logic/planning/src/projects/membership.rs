@@ -10,9 +10,7 @@ use smr_keyspace::{DIRECTORIES, OBJECTS, PROJECT_NAMES, PROJECTS, RELEASES};
 use smr_model::{Definition, Kind, ObjectKey, ProjectRelease};
 use smr_state::Compare;
 
-use crate::{
-    ApplyRequest, Error, Planner, ProjectData, TxnPart, removal::in_use::route_credentials,
-};
+use crate::{ApplyRequest, Error, Planner, ProjectData, TxnPart, credentials::route_credentials};
 
 /// The rows of the projects in an apply, as they were before it.
 #[derive(Default)]

@@ -9,7 +9,7 @@ use smr_model::{
 };
 use smr_state::{Compare, KeyValue};
 
-use crate::{Error, Planner};
+use crate::{Error, Planner, credentials::route_credentials};
 
 /// The name in the engine of each `volume` object.
 type VolumeNames = BTreeMap<ObjectKey, String>;
@@ -105,17 +105,6 @@ impl Planner<'_> {
             checked => checked.map(|_| Vec::new()),
         }
     }
-}
-
-/// Returns the `httpauth` and `certkey` objects that the routes of a definition refer to.
-pub(crate) fn route_credentials(definition: &Definition) -> Vec<ObjectKey> {
-    let Spec::Containers(spec, _) = &definition.spec else { return Vec::new() };
-    let all = spec
-        .routes
-        .iter()
-        .flat_map(|it| [(Kind::Httpauth, &it.auth), (Kind::Certkey, &it.certificate)]);
-    all.filter_map(|(kind, it)| it.as_ref().map(|it| ObjectKey::new(kind, &it.group, &it.name)))
-        .collect()
 }
 
 /// Returns whether the definition's containers use the object, resolving names as

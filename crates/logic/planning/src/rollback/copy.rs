@@ -11,8 +11,8 @@ use smr_placement::release::{Rollback, RollbackCause, differs_only_in_count, wit
 use smr_wire::FieldChange;
 
 use crate::{
-    Actor, DecryptedObject, Error, Planner, diff, images, is_looked_up,
-    removal::in_use::route_credentials, rollback::targets::Target, stored::inputs::Versions,
+    Actor, DecryptedObject, Error, Planner, credentials::route_credentials, diff, images,
+    is_looked_up, rollback::targets::Target, stored::inputs::Versions,
 };
 
 /// The next generation of an object that is rolled back.
