@@ -79,7 +79,7 @@ fn clients_follow_the_primary_and_members_stop_in_turn() -> Result<()> {
     eventually("the reset", || sh(node, CLIENT, "cat /tmp/idle"), "ended")?;
     let waited = laptop.run(APPLY)?;
     assert!(waited.code != 0 && waited.stderr.contains("`primary` check, so"), "{waited:?}");
-    assert!(node.ok(&["events", "shop"])?.contains("exited with code 1"));
+    assert!(node.ok(&["events", "shop", "--no-follow"])?.contains("exited with code 1"));
     assert!(sh(node, CLIENT, "timeout 2 redis-cli -h db ping").is_err(), "a follower has answered");
 
     elect(node, 2)?;

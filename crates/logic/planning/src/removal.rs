@@ -1,7 +1,7 @@
 //! Turns deletions into transactions: checks ownership and use, and removes what belongs to each
 //! object.
 
-pub(crate) mod in_use;
+mod in_use;
 mod volumes;
 
 use std::collections::BTreeMap;

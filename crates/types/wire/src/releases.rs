@@ -251,8 +251,10 @@ impl ServiceVerdict {
         let own = members.iter().find(|it| it.key.name == self.key.name && it.ready);
         self.broken.get_or_insert_default().extend(own.map(|member| {
             let group = &member.key.group;
-            let message =
-                format!("{}; `smrctl events {group}` shows how it fails", election.fault());
+            let message = format!(
+                "{}; `smrctl events {group} --no-follow` shows how it fails",
+                election.fault()
+            );
             let reason = smr_model::Reason::new(smr_model::ReasonCode::NoPrimary, message);
             BrokenReplica { key: member.key.clone(), reason }
         }));
