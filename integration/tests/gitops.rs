@@ -592,7 +592,7 @@ fn waiting_for_a_repository_reports_its_errors_warnings_and_failed_releases() {
         for (fields, code, expected) in [
             ("imag: busybox", 1, "imag"),
             ("image: busybox, init: true, command: 'sleep 600 ${UNSET}'", 0, "UNSET"),
-            ("image: busybox, command: 'false'", 1, "shop/web"),
+            ("image: busybox, command: 'false'", 1, "release 1 still serves"),
         ] {
             let text = format!("name: shop\nservices: {{web: {{{fields}}}}}");
             repository.commit("Change", &[("compose.yaml", &text)]).unwrap();
