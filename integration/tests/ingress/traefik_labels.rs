@@ -147,7 +147,7 @@ impl Site {
         let project = json!({"name": "shop", "services": {&self.name: service}});
         let file = node.file("compose.yaml", &project.to_string().replace('$', "$$"))?;
 
-        let output = node.smrctl(&["convert", &file])?;
+        let output = node.smrctl(&["convert", "--reveal", &file])?;
         let is_refused = output.stderr.contains("may restrict access:");
         assert!(
             output.code == 0 || (is_refused && !self.is_supported),

@@ -36,7 +36,7 @@ fn an_anonymous_volume_is_found_by_its_id_and_a_second_writer_is_awaited_or_repo
     shell.write("shop", &format!("services: {{web: {{{WEB}, container_name: orders, volumes: ['old:/data']}}}}\nvolumes: {{old: {{external: true, name: '{id}'}}}}\n"))?;
 
     let printed = shell.run("shop", "smrctl apply .")?;
-    assert!(printed.contains("`shop-web-1` instead of `orders`"), "{printed}");
+    assert!(printed.contains("Docker knows it as shop-web-1"), "{printed}");
     shell.until("smrctl inspect containers/shop/shop-web-1 | grep -qF 'is used by container `old`' && echo waits", "waits")?;
 
     shell.run(".", "docker stop old")?;
