@@ -57,3 +57,39 @@ fn a_container_joins_again_after_it_left_and_after_a_join_that_failed() {
     join_and_leave();
     assert_eq!(ok(one, "inspect -f {{.State.Pid}} web"), process);
 }
+
+#[test]
+fn names_resolve_after_the_first_network_is_removed_and_on_an_internal_one() {
+    let Some(rig) = Rig::require_on(&[DockerVersion::V28, DockerVersion::V28]) else { return };
+    rig.hosts().iter().for_each(|host| host.image("busybox").unwrap());
+    let cluster = Cluster::form(&rig, "").unwrap();
+    let one: &Client = &cluster[1];
+    let run = |node: &str, name: &str, network: &str| {
+        let options = format!("-e constraint:node=={node} --name {name} --network {network}");
+        ok(one, &format!("run -d --stop-signal KILL {options} busybox sleep 600"));
+    };
+    let reaches = |from: &str, name: &str| {
+        let ping = || one.docker_ok(&["exec", from, "ping", "-c1", "-W1", name]);
+        wait(name, LIMIT, || ping().map_err(|it| it.to_string())).unwrap();
+    };
+    for network in ["first", "back", "--internal closed"] {
+        ok(one, &format!("network create {network}"));
+    }
+
+    run("n2", "db", "back");
+    run("n1", "web", "first");
+    ok(one, "network connect back web");
+    ok(one, "network disconnect first web");
+    ok(one, "network rm first");
+    wait("the engine's network to go", LIMIT, || {
+        let listed = rig[1].docker_cli().args(["network", "ls"]).output().unwrap().stdout;
+        let listed = String::from_utf8_lossy(&listed).into_owned();
+        if listed.contains("first") { Err(listed) } else { Ok(()) }
+    })
+    .unwrap();
+    reaches("web", "db");
+
+    run("n2", "vault", "closed");
+    run("n1", "clerk", "closed");
+    reaches("clerk", "vault");
+}

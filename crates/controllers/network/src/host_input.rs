@@ -3,7 +3,7 @@
 
 use std::{
     collections::BTreeSet,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr},
 };
 
 use ipnet::Ipv4Net;
@@ -86,10 +86,16 @@ fn required_rules(
     networks: &Networks,
 ) -> Vec<InputRule> {
     let etcd = (config.etcd.enabled && config.etcd.containers).then_some(etcd_api::PORT);
-    let ports = |to: Ipv4Addr| {
-        let own = resolver.iter().filter(move |it| it.ip() == IpAddr::V4(to)).map(SocketAddr::port);
-        let names = own.flat_map(|port| [(Protocol::Udp, port), (Protocol::Tcp, port)]);
-        names.chain(etcd.map(|port| (Protocol::Tcp, port)))
+    // The containers of `docker run` ask the resolver on the default network, whichever they are on.
+    let lasting = networks.get("bridge").and_then(bridge_address);
+    let targets = |gateway: Ipv4Addr| {
+        let addresses = [gateway].into_iter().chain(lasting.filter(|it| *it != gateway));
+        let sockets = addresses.flat_map(|to| {
+            resolver.iter().filter(move |it| it.ip() == to).map(move |it| (to, it.port()))
+        });
+        let names =
+            sockets.flat_map(|(to, port)| [Protocol::Udp, Protocol::Tcp].map(|it| (to, it, port)));
+        names.chain(etcd.map(|port| (gateway, Protocol::Tcp, port)))
     };
     let subnet_and_gateway = |network: &Network| {
         let to: Ipv4Addr = bridge_address(network)?;
@@ -98,8 +104,8 @@ fn required_rules(
     };
     let bridges = networks.values().filter_map(subnet_and_gateway);
     bridges
-        .flat_map(|(from, to)| {
-            ports(to).map(move |(protocol, port)| InputRule { from, to, protocol, port })
+        .flat_map(|(from, gateway)| {
+            targets(gateway).map(move |(to, protocol, port)| InputRule { from, to, protocol, port })
         })
         .collect()
 }
@@ -109,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_query_dns_at_the_address_of_their_own_bridge() {
+    fn containers_query_dns_at_the_address_of_their_own_or_the_default_bridge() {
         let network = |driver: &str, subnet: &str| Network {
             name: subnet.to_owned(),
             driver: driver.to_owned(),
@@ -117,7 +123,7 @@ mod tests {
             ..Network::default()
         };
         let all = [network("bridge", "172.18.0.0/16"), network("macvlan", "192.0.2.0/24")];
-        let networks = all.into_iter().map(|it| (it.name.clone(), it)).collect();
+        let networks: Networks = all.into_iter().map(|it| (it.name.clone(), it)).collect();
         let host = smr_config::Host { hostname: "n1".to_owned(), home: "/root".into() };
         let mut config = Config::parse("", "smr.toml", &host).unwrap();
         let resolver = ["172.18.0.1:10053", "172.19.0.1:10053"].map(|it| it.parse().unwrap());
@@ -133,5 +139,10 @@ mod tests {
         assert_eq!(reported(&config, &[]), etcd);
         config.etcd.containers = false;
         assert_eq!(reported(&config, &resolver), names);
+
+        let mut networks = networks.clone();
+        networks.insert("bridge".to_owned(), network("bridge", "172.19.0.0/16"));
+        let rules = required_rules(&config, &resolver.into(), &networks);
+        assert!(rules.iter().any(|it| it.to_string() == "172.18.0.0/16 to 172.19.0.1 udp 10053"));
     }
 }
