@@ -77,8 +77,6 @@ fn clients_follow_the_primary_and_members_stop_in_turn() -> Result<()> {
     eventually("the subscriber", || sh(node, CLIENT, "redis-cli -h db pubsub channels"), "news")?;
     sh(node, CLIENT, "redis-cli -h shop-db-1 replicaof shop-db-2 6379")?;
     eventually("the reset", || sh(node, CLIENT, "cat /tmp/idle"), "ended")?;
-    let waited = laptop.run(APPLY)?;
-    assert!(waited.code != 0 && waited.stderr.contains("`primary` check, so"), "{waited:?}");
     assert!(node.ok(&["events", "shop", "--no-follow"])?.contains("exited with code 1"));
     assert!(sh(node, CLIENT, "timeout 2 redis-cli -h db ping").is_err(), "a follower has answered");
 
@@ -101,6 +99,13 @@ fn clients_follow_the_primary_and_members_stop_in_turn() -> Result<()> {
     replaced.sort_by_key(|it| it["startedAt"].as_str().map(str::to_owned));
     let order: Vec<_> = replaced.iter().map(|it| it["key"]["index"].as_u64()).collect();
     assert_eq!(order, [1, 3, 2].map(Some), "the primary is last");
+
+    // A changed check restarts nothing, so the roles are at first those of the previous one.
+    let misspelt =
+        laptop.run(&format!("sed -i 's/-qx master/-qx mastr/' compose.yaml; {APPLY}"))?;
+    assert!(misspelt.code != 0 && misspelt.stderr.contains("`primary` check, so"), "{misspelt:?}");
+    laptop.write("compose.yaml", &project(2))?;
+    laptop.ok(APPLY)?;
 
     // While the first member is away, nothing takes the second without `--force`.
     let resolve = || sh(node, "shop/shop-db-3", "ping -c1 -W1 shop-db-1 | grep ^PING");

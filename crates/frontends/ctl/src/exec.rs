@@ -88,10 +88,11 @@ fn is_reachable(replica: &ReplicaStatus) -> bool {
     replica.node_id != 0 && !replica.node_down
 }
 
-/// A container that fails its checks is still worth a look, if no other one is ready.
-fn readiness(replica: &ReplicaStatus) -> (bool, bool, bool) {
+/// A container that fails its checks is still worth a look, if no other one is ready. Of members,
+/// only the primary can write.
+fn readiness(replica: &ReplicaStatus) -> (bool, bool, bool, bool) {
     let runs = replica.state == ReplicaState::Running || replica.state.awaits_readiness();
-    (is_reachable(replica), runs, replica.ready)
+    (is_reachable(replica), runs, replica.ready, replica.role.is_some_and(|it| it.is_primary()))
 }
 
 async fn query(settings: &Settings, args: &ExecArgs) -> Result<ExecQuery, Error> {

@@ -13,7 +13,8 @@ use smr_keyspace::{
 };
 use smr_mesh::{Lease, NetworkConfig};
 use smr_model::{
-    Health, Member, PortMapping, ReplicaKey, ServiceAddresses, ServiceKey, keep_primary,
+    Health, Member, MemberRole, NodeHealth, PortMapping, ReplicaKey, ServiceAddresses, ServiceKey,
+    keep_primary,
 };
 use smr_state::{Cache, Event, KeyValue, Revision};
 
@@ -51,6 +52,8 @@ pub struct Endpoints {
     me: u64,
     statuses: BTreeMap<(ReplicaKey, u64), Status>,
     down: BTreeSet<u64>,
+    /// Those of `down` that lack only their engine.
+    without_engine: BTreeSet<u64>,
     /// The nodes to which this node's overlay has no path.
     unreachable: BTreeSet<u64>,
     members: BTreeMap<u64, (String, Option<IpAddr>)>,
@@ -189,7 +192,7 @@ impl Endpoints {
             };
             self.changed.objects.insert(object);
         } else if let Some((node, row)) = change.row(&HEALTH) {
-            self.set_node_down(node, row.readable().is_some_and(|it| it.state == Health::Down));
+            self.set_health(node, row.readable().as_ref());
         } else if let Some((node, row)) = change.row(&MEMBERS) {
             self.set_member(node, row);
         } else if SUBNETS.contains(change.path) {
@@ -275,8 +278,12 @@ impl Endpoints {
         self.changed.members |= previous != lease;
     }
 
-    fn set_node_down(&mut self, node: u64, down: bool) {
-        let changed = if down { self.down.insert(node) } else { self.down.remove(&node) };
+    fn set_health(&mut self, node: u64, health: Option<&NodeHealth>) {
+        let set = |nodes: &mut BTreeSet<u64>, is_in: bool| {
+            if is_in { nodes.insert(node) } else { nodes.remove(&node) }
+        };
+        let changed = set(&mut self.down, health.is_some_and(|it| it.state == Health::Down))
+            | set(&mut self.without_engine, health.is_some_and(NodeHealth::is_down_by_engine));
         if changed {
             let on_node = self.statuses.keys().filter(|(_, at)| *at == node);
             self.changed.replicas.extend(on_node.map(|(key, _)| key.clone()));
@@ -330,7 +337,8 @@ impl Endpoints {
                 if it.node == self.me {
                     local.roles.get(it.replica).copied()
                 } else {
-                    self.statuses.get(&(it.replica.clone(), it.node))?.role
+                    let role = self.statuses.get(&(it.replica.clone(), it.node))?.role?;
+                    Some(if self.down.contains(&it.node) { role.without_engine() } else { role })
                 }
             });
         }
@@ -399,7 +407,11 @@ impl Endpoints {
     ) -> impl Iterator<Item = (Rank, Endpoint<'a>)> {
         let own = local.map(|(key, rank, addresses)| (key, self.me, (rank, addresses)));
         let others = statuses
-            .filter(|((_, node), _)| *node != self.me && !self.down.contains(node))
+            .filter(|((_, node), status)| {
+                let is_kept = self.without_engine.contains(node)
+                    && status.role.is_some_and(MemberRole::is_primary);
+                *node != self.me && (is_kept || !self.down.contains(node))
+            })
             .map(|((key, node), status)| {
                 let (rank, addresses) = status.ranked();
                 let best =

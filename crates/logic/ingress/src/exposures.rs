@@ -68,6 +68,8 @@ pub struct Exposures {
     pub(crate) down: BTreeSet<u64>,
     /// Those of `down` that do not respond at all, as opposed to their engine or disk.
     silent: BTreeSet<u64>,
+    /// Those of `down` that lack only their engine.
+    without_engine: BTreeSet<u64>,
     drained: BTreeSet<u64>,
     down_after: Option<Duration>,
     revision: Revision,
@@ -190,9 +192,15 @@ impl Exposures {
         self.replicas.iter().filter_map(|((key, node), replica)| {
             let name = key.service();
             let exists = self.objects.contains_key(&name) || self.unexposed.contains_key(&name);
-            let is_serving = !replica.serving.is_empty() && !self.down.contains(node);
-            (exists && is_serving).then_some((name, replica))
+            (exists && self.is_serving(*node, replica)).then_some((name, replica))
         })
+    }
+
+    /// Returns whether a replica is ready, and its node is up. A primary can do without its engine.
+    pub(crate) fn is_serving(&self, node: u64, replica: &ExposedReplica) -> bool {
+        let is_kept =
+            self.without_engine.contains(&node) && replica.role.is_some_and(|it| it.is_primary());
+        !replica.serving.is_empty() && (is_kept || !self.down.contains(&node))
     }
 
     /// Returns the stored statuses of an object's replicas, each with its node.
@@ -255,6 +263,8 @@ impl Exposures {
         } else if let Some((node, health)) = change.row(&HEALTH) {
             let down = health.readable().filter(|health| health.state == Health::Down);
             self.is_changed |= set_member(&mut self.down, node, down.is_some());
+            let lacks_engine = down.as_ref().is_some_and(smr_model::NodeHealth::is_down_by_engine);
+            self.is_changed |= set_member(&mut self.without_engine, node, lacks_engine);
             let is_silent = down.is_some_and(|it| it.cause == Some(DownCause::Silence));
             self.is_changed |= set_member(&mut self.silent, node, is_silent);
         } else if let Some((node, settings)) = change.row(&NODE_SETTINGS) {

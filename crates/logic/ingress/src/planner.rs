@@ -135,7 +135,7 @@ impl Planner {
             ready.push((replica, exposed.exposure.as_ref()));
         }
         for ((key, node), stored) in &exposures.replicas {
-            if *node == self.node || stored.serving.is_empty() || exposures.down.contains(node) {
+            if *node == self.node || !exposures.is_serving(*node, stored) {
                 continue;
             }
             if !local.has_overlay && stored.ports != ContainerPorts::default() {
@@ -151,7 +151,9 @@ impl Planner {
             let replica = ReadyReplica {
                 has_ipv6: stored.has_ipv6,
                 is_unhealthy: stored.is_unhealthy,
-                role: stored.role,
+                role: stored
+                    .role
+                    .map(|it| if exposures.down.contains(node) { it.without_engine() } else { it }),
                 ..replica
             };
             ready.push((replica, stored.exposure.as_ref()));

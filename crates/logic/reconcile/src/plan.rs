@@ -41,8 +41,8 @@ use crate::{observed_container::ObservedContainer, role::Role};
 /// a replacement, new connections wait that long for a ready one.
 const PEER_DELAY: SignedDuration = SignedDuration::from_secs(10);
 
-/// How long a removal waits for dependents. Their node may hang, and edits can have left a cycle.
-const DEPENDENTS_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
+/// How long a removal waits for those of others. Their node may hang, and edits can have left a cycle.
+const REMOVAL_ORDER_TIMEOUT: SignedDuration = SignedDuration::from_mins(2);
 
 /// Updates the status and memory of `replica` for the time `now` and returns the next step.
 ///
@@ -145,7 +145,7 @@ impl Planner<'_> {
             return self.plan_removal();
         };
         self.replica.memory.checked_volumes.clear();
-        self.replica.memory.dependents_since = None;
+        self.replica.memory.removal_since = None;
 
         if let Some((kind, hash)) = &self.replica.busy {
             self.plan.cancel = self.is_action_stale(&desired, *kind, hash) && kind.is_cancellable();
@@ -244,7 +244,7 @@ impl Planner<'_> {
             return;
         }
         // A successor waits for the replica's containers, so they must outlast its one-off writers.
-        if self.replica.has_stopping_one_offs || self.waits_for_dependents() {
+        if self.replica.has_stopping_one_offs || self.waits_for_others() {
             return;
         }
         // While the engine is down, it may have containers that were never observed.
@@ -274,12 +274,12 @@ impl Planner<'_> {
         self.remove_all(false);
     }
 
-    fn waits_for_dependents(&mut self) -> bool {
-        if !self.replica.has_leaving_dependents || !self.replica.is_running() {
+    fn waits_for_others(&mut self) -> bool {
+        if !self.replica.stops_after_others || !self.replica.is_running() {
             return false;
         }
         let limit =
-            *self.replica.memory.dependents_since.get_or_insert(self.now) + DEPENDENTS_TIMEOUT;
+            *self.replica.memory.removal_since.get_or_insert(self.now) + REMOVAL_ORDER_TIMEOUT;
         if self.now < limit {
             self.wake_at(limit);
         }

@@ -230,6 +230,14 @@ impl Cluster {
         of_replica.iter().map(other).collect()
     }
 
+    /// Returns the replicas in a range for which another node reports a status.
+    pub(crate) fn reported(
+        &self,
+        range: std::ops::RangeInclusive<ReplicaKey>,
+    ) -> impl Iterator<Item = &ReplicaKey> {
+        self.statuses.range(range).map(|(key, _)| key)
+    }
+
     /// Returns the status that `node` reports for a replica.
     pub(crate) fn status(&self, replica: &ReplicaKey, node: u64) -> Option<RemoteStatus> {
         self.statuses.get(replica)?.get(&node).copied()

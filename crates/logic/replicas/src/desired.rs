@@ -24,11 +24,11 @@ impl<R: Records> NodeState<R> {
         let desired = self.desired(records, key);
         let locations = self.volume_locations(key);
         let is_stopped = self.is_stopped(key);
-        let has_leaving_dependents = desired.is_none() && self.has_leaving_dependents(key);
+        let stops_after_others = desired.is_none() && self.stops_after_others(key);
         if let Some(entry) = self.entries.get_mut(key) {
             entry.replica.wanted = desired;
             entry.replica.is_stopped = is_stopped;
-            entry.replica.has_leaving_dependents = has_leaving_dependents;
+            entry.replica.stops_after_others = stops_after_others;
             entry.replica.locations =
                 VolumeLocations { aliases: entry.mask.aliases().clone(), ..locations };
         }

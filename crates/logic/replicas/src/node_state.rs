@@ -280,7 +280,7 @@ impl<R: Records> NodeState<R> {
     }
 
     /// Returns the replicas that are waiting for a dependency in `group`. Others check their
-    /// dependencies when they reach that step. Removals that wait for a dependent are included.
+    /// dependencies when they reach that step. Removals that wait for others are included.
     pub(crate) fn dependents_of(&self, group: &str) -> Vec<ReplicaKey> {
         let is_waiting = |entry: &ReplicaEntry| {
             matches!(
@@ -292,7 +292,7 @@ impl<R: Records> NodeState<R> {
             .iter()
             .filter(|(_, entry)| {
                 (is_waiting(entry) && entry.dependency_groups.contains(group))
-                    || entry.replica.has_leaving_dependents
+                    || entry.replica.stops_after_others
             })
             .map(|(key, _)| key.clone())
             .collect()

@@ -51,6 +51,11 @@ impl ReplicaEntry {
 
         let check = container.zip(probe.cloned());
         let check = check.map(|(container, probe)| PrimaryCheck { container, probe });
+        let is_edited =
+            running.zip(check.as_ref()).is_some_and(|(old, new)| old.probe != new.probe);
+        if is_edited || check.is_none() {
+            status.role_outdated_since = is_edited.then_some(now);
+        }
         (check != self.primary_check).then(|| {
             self.primary_check.clone_from(&check);
             Command::CheckPrimary { key: key.clone(), check }
@@ -69,11 +74,14 @@ impl<R: Records> Controller<R> {
     ) {
         let Some(entry) = self.state.entries.get_mut(key) else { return };
         let is_current = entry.primary_check.as_ref().is_some_and(|it| it.container == container);
-        let Some(role) = entry.replica.status.role.as_mut().filter(|_| is_current) else { return };
+        let status = &mut entry.replica.status;
+        let Some(role) = status.role.as_mut().filter(|_| is_current) else { return };
+        let was_outdated = status.role_outdated_since.take().is_some();
         let first_failure = entry.known_follower.as_ref().filter(|it| it.0 == container);
         let first_failure = first_failure.map(|it| it.1);
 
         let change = match result {
+            Ok(()) if role.is_primary() && was_outdated => return self.report(key, Vec::new()),
             Ok(()) if role.is_primary() => return,
             Ok(()) => {
                 let promoted = first_failure.is_some_and(|at| at + MIN_FOLLOWER_TIME <= now);

@@ -295,6 +295,10 @@ pub struct ReplicaStatus {
     /// Whether it is the primary of its members; absent without a `primary` check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<crate::MemberRole>,
+    /// When its `primary` check was changed, while `role` is still the result of the previous one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub role_outdated_since: Option<Timestamp>,
     /// Whether its node is down, in which case `state` is the last one reported. Not stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub node_down: bool,
@@ -474,6 +478,7 @@ impl ReplicaStatus {
             awaits_peers: false,
             role: None,
             member_set: String::new(),
+            role_outdated_since: None,
             node_down: false,
             serving_state: None,
             generation: 0,

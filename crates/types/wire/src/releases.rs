@@ -238,10 +238,12 @@ impl ServiceVerdict {
         }
     }
 
-    /// Adds whether a ready service's set of `members` has the primary that its clients need.
-    pub fn add_election(&mut self, members: &[&ReplicaStatus], now: Timestamp) {
+    /// Adds whether a ready service's set of `members` has the primary that its clients need. The change at
+    /// `updated` may have removed the previous one.
+    pub fn add_election(&mut self, members: &[&ReplicaStatus], updated: Timestamp, now: Timestamp) {
         let election = smr_model::Election::of(members).filter(|it| it.primaries == 0);
-        let Some(election) = election.filter(|_| self.status.state.is_up()) else { return };
+        let Some(mut election) = election.filter(|_| self.status.state.is_up()) else { return };
+        election.since = election.since.max(updated);
         if now < election.deadline() {
             let message = "waiting for a member to pass the `primary` check";
             self.status = ReleaseStatus::new(ReleaseState::Progressing, message);

@@ -63,7 +63,8 @@ impl ReleasesHandle<'_> {
         let (_, views) = self.control.replicas().replica_views(Some(&member.key.group), None)?;
         let statuses = views.iter().map(|view| &view.status);
         let set: Vec<_> = statuses.filter(|it| it.member_set == member.member_set).collect();
-        verdict.add_election(&set, now());
+        let updated = self.control.stored_object(&verdict.key)?.map(|it| it.updated);
+        verdict.add_election(&set, updated.unwrap_or_default(), now());
         Ok(())
     }
 

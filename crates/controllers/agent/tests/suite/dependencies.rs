@@ -136,3 +136,22 @@ async fn services_that_are_removed_together_stop_before_their_dependencies() {
     order.dedup();
     assert_eq!(order, expected);
 }
+
+#[tokio::test]
+async fn surplus_members_stop_one_at_a_time() {
+    let node = Node::start().await;
+    let members = |count| containers("db", "1", count, "stopTimeout: 1s\nmembers: {}");
+    node.engine.set_program("shop-db-3", Program::forever().ignoring_stop_signal());
+    node.apply(&members(3)).await;
+    node.until_running(&["shop-db-1", "shop-db-2", "shop-db-3"]).await;
+
+    let expected = [node.id("shop-db-3"), node.id("shop-db-2")];
+    node.engine.take_calls();
+    node.apply(&members(1)).await;
+    node.until_running(&["shop-db-1"]).await;
+
+    let calls = calls_of(&node.engine.take_calls(), &CHANGING);
+    let mut order: Vec<String> = calls.into_iter().map(|call| call.target).collect();
+    order.dedup();
+    assert_eq!(order, expected);
+}

@@ -71,6 +71,23 @@ fn a_service_leads_only_to_its_latest_primary_and_each_member_has_its_own_name()
 }
 
 #[test]
+fn a_primary_whose_engine_is_away_keeps_its_clients_until_another_one_passes() {
+    let mut cluster = Cluster::new();
+    cluster.define("db", json!({"replicas": 2, "members": {"primary": {}}}));
+    cluster.run(&key("db", 1), 1, role("primary", 9));
+    cluster.run(&key("db", 2), 2, role("follower", 0));
+
+    for (cause, expected) in [("silence", vec![]), ("engine", vec![1])] {
+        let down = json!({"state": "down", "cause": cause, "since": "2027-01-01T00:00:00Z"});
+        cluster.write(HEALTH.path(1_u64), Some(down));
+        assert_eq!(cluster.service("db"), expected);
+    }
+
+    cluster.run(&key("db", 2), 2, role("primary", 1));
+    assert_eq!(cluster.service("db"), [2]);
+}
+
+#[test]
 fn the_name_of_a_set_leads_to_the_primary_among_its_services() {
     let mut cluster = Cluster::new();
     for (node, name, state) in [(1, "a", "follower"), (2, "b", "primary")] {

@@ -49,7 +49,7 @@ impl Replica {
             locations: VolumeLocations::default(),
             data: DataFacts::default(),
             has_stopping_one_offs: false,
-            has_leaving_dependents: false,
+            stops_after_others: false,
             status,
             memory: PlannerState::default(),
             busy: None,

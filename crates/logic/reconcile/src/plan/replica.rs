@@ -59,8 +59,8 @@ pub struct RenderedTarget {
 pub struct PlannerState {
     /// When the replica began waiting for its dependencies.
     pub(crate) depends_since: Option<Timestamp>,
-    /// When its removal began waiting for its dependents.
-    pub(crate) dependents_since: Option<Timestamp>,
+    /// When its removal began waiting for those of others.
+    pub(crate) removal_since: Option<Timestamp>,
     /// The generation for which the main container was created.
     pub(crate) created_generation: Option<u64>,
     /// Whether the container that replaces another must pass the health check of its image.
@@ -175,8 +175,8 @@ pub struct Replica {
     pub data: DataFacts,
     /// Whether one of its one-off containers must stop and still runs.
     pub has_stopping_one_offs: bool,
-    /// Whether a replica that depends on it, and is removed with it, still has a container.
-    pub has_leaving_dependents: bool,
+    /// Whether a replica that is removed with it, and has to stop first, still has a container.
+    pub stops_after_others: bool,
     /// Its current status.
     pub status: ReplicaStatus,
     /// Planner state that is not persisted.

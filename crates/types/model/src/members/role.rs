@@ -39,6 +39,15 @@ impl MemberRole {
         since
     }
 
+    /// Returns the role of a member whose engine is away. Its container usually runs on, so its peers elect
+    /// nobody. It therefore keeps its clients, but loses them to any other primary.
+    pub fn without_engine(self) -> Self {
+        match self {
+            Self::Primary { .. } => Self::Primary { since: Timestamp::MAX, promoted: false },
+            Self::Follower { .. } => self,
+        }
+    }
+
     /// Returns whether it passes the check.
     pub fn is_primary(self) -> bool {
         matches!(self, Self::Primary { .. })
@@ -73,10 +82,13 @@ impl Election {
     /// Returns `None` if all is well, or if no member runs: those then have problems of their own.
     pub fn of(members: &[&ReplicaStatus]) -> Option<Self> {
         let running = || members.iter().filter(|it| it.ready && !it.node_down);
-        let roles: Vec<MemberRole> = running().map(|it| it.role).collect::<Option<_>>()?;
-        let primaries = roles.iter().filter(|it| it.is_primary()).count();
+        let passes =
+            running().map(|it| Some(it.role?.is_primary() && it.role_outdated_since.is_none()));
+        let primaries = passes.map(|it| it.map(usize::from)).sum::<Option<usize>>()?;
 
-        let changes = members.iter().filter_map(|it| it.role).map(MemberRole::since);
+        let changes = members
+            .iter()
+            .filter_map(|it| it.role_outdated_since.max(it.role.map(MemberRole::since)));
         let starts = running().map(|it| it.since).max()?;
         (primaries != 1).then(|| Self { primaries, since: changes.fold(starts, Ord::max) })
     }
@@ -115,6 +127,8 @@ mod tests {
         assert_eq!(Election::of(&[&follower, &follower]), election(0, 5));
         assert_eq!(Election::of(&[&follower, &lost]), election(0, 9));
         assert_eq!(Election::of(&[&primary, &primary]), election(2, 9));
+        let edited = ReplicaStatus { role_outdated_since: Some(at(20)), ..primary.clone() };
+        assert_eq!(Election::of(&[&follower, &edited]), election(0, 20));
         assert_eq!(Election::of(&[&lost]), None);
         assert_eq!(Election::of(&[&follower, &member(None)]), None, "a rollout adds the check");
     }
