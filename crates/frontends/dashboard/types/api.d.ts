@@ -1327,6 +1327,7 @@ declare namespace Api {
     restarts?: number;
     retryAt?: string | null;
     role?: MemberRole | null;
+    roleOutdatedSince?: string | null;
     routePorts?: Record<string, number>;
     run?: RunStatus | null;
     serving?: Record<string, string>;
