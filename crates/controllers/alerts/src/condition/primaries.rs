@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use smr_model::{Election, ProblemSubject, ReplicaStatus, ServiceKey};
+use smr_model::{Election, MemberRole, NodeHealth, ProblemSubject, ReplicaStatus, ServiceKey};
 
 use super::{ClusterView, Condition, Evaluation, argument};
 
@@ -17,7 +17,10 @@ impl ClusterView {
 
         for (set, members) in sets {
             let Some(mut election) = Election::of(&members) else { continue };
-            let losses = members.iter().filter_map(|it| self.lost_at(it));
+            if election.primaries == 0 && members.iter().any(|it| self.serves_without_engine(it)) {
+                continue;
+            }
+            let losses = members.iter().filter_map(|it| Some(self.lost_node(it)?.since));
             election.since = losses.fold(election.since, Ord::max).min(now);
 
             let object = ProblemSubject::Primary(set);
@@ -37,9 +40,15 @@ impl ClusterView {
         }
     }
 
-    /// Returns when the node of a member went down, if it has.
-    fn lost_at(&self, member: &ReplicaStatus) -> Option<Timestamp> {
+    /// Such a primary keeps its clients, and its node has a problem of its own.
+    fn serves_without_engine(&self, member: &ReplicaStatus) -> bool {
+        member.role.is_some_and(MemberRole::is_primary)
+            && self.lost_node(member).is_some_and(NodeHealth::is_down_by_engine)
+    }
+
+    /// Returns the health of a member's node, if that is down.
+    fn lost_node(&self, member: &ReplicaStatus) -> Option<&NodeHealth> {
         let node = self.nodes.iter().find(|it| member.node_down && it.status.id == member.node_id);
-        Some(node?.health.as_ref()?.since)
+        node?.health.as_ref()
     }
 }

@@ -455,3 +455,34 @@ fn an_address_hook_is_a_problem_while_it_fails_or_a_manager_lacks_it() {
     assert_eq!(state([true, false], "worker", false), "");
     assert_eq!(state([false, false], "voter", true), "");
 }
+
+#[test]
+fn a_set_lacks_its_primary_unless_only_the_engine_of_that_one_is_away() {
+    use smr_model::{DownCause, MemberRole};
+
+    let since = now() - jiff::SignedDuration::from_mins(5);
+    let member = |index: u32, role| ReplicaStatus {
+        since,
+        ready: true,
+        node_down: index == 1,
+        member_set: "web".to_owned(),
+        role: Some(role),
+        ..status(index, index.into(), ReplicaState::Running)
+    };
+    let lacks_primary = |cause| {
+        let health =
+            NodeHealth { state: Health::Down, since, cause: Some(cause), message: String::new() };
+        let view = ClusterView {
+            nodes: vec![node(1, |it| it.health = Some(health)), node(2, |_| {})],
+            replicas: vec![
+                member(1, MemberRole::Primary { since, promoted: true }),
+                member(2, MemberRole::Follower { since }),
+            ],
+            ..ClusterView::default()
+        };
+        objects(&view).contains(&"primary/shop/web no primary".to_owned())
+    };
+
+    assert!(lacks_primary(DownCause::Silence));
+    assert!(!lacks_primary(DownCause::Engine));
+}
