@@ -22,14 +22,15 @@ const LEVEL_VARIABLE: &str = "SMR_LOG";
 const PAYLOAD_LOGGERS: [&str; 8] =
     ["bollard", "tungstenite", "tokio_tungstenite", "h2", "hyper", "hyper_util", "rustls", "sled"];
 
-/// Initializes logging. Libraries log at `warn` and above, except openraft, which warns about every
-/// election it does not take part in and so logs only errors.
+/// Initializes logging. Libraries log at `warn` and above, except two that log only errors:
+/// openraft warns about every election it does not take part in, and netlink about each entry of an interrupted list.
 pub(crate) fn start(telemetry: &Telemetry) {
     let level = telemetry.log_level.as_str();
     // Targets match by prefix, so this covers every crate of the product.
     let own_directive = format!("smr_={level}");
-    let mut filter = EnvFilter::try_from_env(LEVEL_VARIABLE)
-        .unwrap_or_else(|_| EnvFilter::new(format!("warn,openraft=error,{own_directive}")));
+    let mut filter = EnvFilter::try_from_env(LEVEL_VARIABLE).unwrap_or_else(|_| {
+        EnvFilter::new(format!("warn,openraft=error,netlink_proto=error,{own_directive}"))
+    });
     for library in PAYLOAD_LOGGERS {
         let floor = format!("{library}=info");
         filter = filter.add_directive(floor.parse().expect("a constant directive is valid"));

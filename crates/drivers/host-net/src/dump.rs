@@ -1,4 +1,4 @@
-//! Reads lists of links, addresses, routes, rules and neighbours from the kernel.
+//! Reads lists from the kernel through rtnetlink.
 
 use std::{future::ready, io, time::Duration};
 

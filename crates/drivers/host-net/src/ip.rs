@@ -3,6 +3,7 @@
 mod bridge;
 mod bridge_filter;
 mod gateways;
+mod lists;
 mod rules;
 mod service_routes;
 mod transit_routes;
@@ -12,6 +13,7 @@ use std::{
     collections::BTreeSet,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    sync::Mutex,
 };
 
 use futures_util::StreamExt;
@@ -21,7 +23,6 @@ use rtnetlink::{
     packet_route::{
         AddressFamily,
         address::{AddressAttribute, AddressFlags, AddressMessage},
-        link::{InfoBridge, InfoData, InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage},
         route::{
             RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope,
             RouteType,
@@ -37,9 +38,13 @@ use self::service_routes::is_service_route;
 pub(crate) use self::{
     bridge::BridgeSnapshots,
     bridge_filter::HairpinPorts,
+    lists::Link,
     transit_routes::{NextHop, Selector, TransitRoutes},
 };
-use crate::{EnsureOutcome, HostError, HostPlan, Uplink, dump, netlink::NETLINK_ROUTE};
+use crate::{
+    EnsureOutcome, HostError, HostPlan, Uplink,
+    netlink::{NETLINK_ROUTE, Netlink},
+};
 
 /// The protocol number of our routes (`ip route show proto 153`): it marks them as ours.
 pub const ROUTE_PROTOCOL: u8 = 153;
@@ -50,26 +55,11 @@ pub(crate) const LOOPBACK_INDEX: u32 = 1;
 /// The metric of the blackhole routes, high enough that any other route to the same network wins.
 const FALLBACK_METRIC: u32 = 4_000_000_000;
 
-/// A link of the host.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Link {
-    pub(crate) index: u32,
-    pub(crate) name: String,
-    pub(crate) mtu: u32,
-    pub(crate) up: bool,
-    pub(crate) alias: Option<String>,
-    pub(crate) mac: Vec<u8>,
-    /// Whether this is a bridge that passes its own traffic through the firewall.
-    pub(crate) is_filtered: bool,
-    kind: Option<InfoKind>,
-    /// The index of the link that this one is a port of, such as a bridge.
-    master: Option<u32>,
-}
-
 /// An rtnetlink connection.
 #[derive(Debug)]
 pub(crate) struct RouteNetlink {
     handle: Handle,
+    lists: Mutex<Netlink>,
     connection: JoinHandle<Result<(), NetlinkProtoError>>,
 }
 
@@ -93,17 +83,11 @@ fn netlink_error(action: impl Into<String>, error: rtnetlink::Error) -> HostErro
 
 impl RouteNetlink {
     pub(crate) fn open() -> Result<Self, HostError> {
-        let socket = TokioSocket::new(NETLINK_ROUTE)
-            .map_err(|source| HostError::Open { family: "route", source })?;
-        let (connection, handle, _) = rtnetlink::from_socket(socket);
-        Ok(Self { handle, connection: tokio::spawn(connection) })
-    }
-
-    pub(crate) async fn links(&self) -> Result<Vec<Link>, HostError> {
-        let messages = dump::collect(|| self.handle.link().dump().execute())
-            .await
-            .map_err(|error| netlink_error("list interfaces", error))?;
-        Ok(messages.into_iter().map(read_link).collect())
+        let failed = |source| HostError::Open { family: "route", source };
+        let lists = Mutex::new(Netlink::route().map_err(failed)?);
+        let (connection, handle, _) =
+            rtnetlink::from_socket(TokioSocket::new(NETLINK_ROUTE).map_err(failed)?);
+        Ok(Self { handle, lists, connection: tokio::spawn(connection) })
     }
 
     /// Returns the names of all interfaces that are up and are neither bridges nor bridge ports.
@@ -111,7 +95,7 @@ impl RouteNetlink {
     /// change the result.
     pub(crate) async fn non_bridge_interfaces(&self) -> Result<BTreeSet<String>, HostError> {
         let links = self.links().await?;
-        let bridges = links.iter().filter(|link| link.kind == Some(InfoKind::Bridge));
+        let bridges = links.iter().filter(|link| link.is_bridge());
         let bridges: BTreeSet<u32> = bridges.map(|link| link.index).collect();
         let seen = links.iter().filter(|link| {
             let is_port = link.master.is_some_and(|master| bridges.contains(&master));
@@ -125,33 +109,12 @@ impl RouteNetlink {
         let routes = self.all_routes().await?;
         let used: BTreeSet<u32> = routes.iter().flat_map(default_route_interfaces).collect();
         let links = self.links().await?.into_iter();
-        let bridges = links.filter(|link| link.kind == Some(InfoKind::Bridge));
+        let bridges = links.filter(|link| link.is_bridge());
         Ok(bridges.filter(|link| used.contains(&link.index)).map(|link| link.name).collect())
     }
 
     async fn link(&self, name: &str) -> Result<Option<Link>, HostError> {
         Ok(self.links().await?.into_iter().find(|link| link.name == name))
-    }
-
-    async fn addresses(&self) -> Result<Vec<(AddressMessage, IpNet)>, HostError> {
-        let messages = dump::collect(|| self.handle.address().dump().execute())
-            .await
-            .map_err(|error| netlink_error("list addresses", error))?;
-        Ok(messages
-            .into_iter()
-            .filter_map(|message| read_address(&message).map(|net| (message, net)))
-            .collect())
-    }
-
-    async fn all_routes(&self) -> Result<Vec<RouteMessage>, HostError> {
-        let mut routes = Vec::new();
-        for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            let found = dump::collect(|| self.handle.route().dump().match_family(family).execute())
-                .await
-                .map_err(|error| netlink_error("list routes", error))?;
-            routes.extend(found);
-        }
-        Ok(routes)
     }
 
     /// Sets the addresses, MTU and routes of the overlay device.
@@ -472,15 +435,13 @@ fn alias(tag: &str, text: &str) -> String {
 }
 
 fn is_tagged(link: &Link, tag: &str) -> bool {
-    let kind = matches!(link.kind, Some(InfoKind::Vxlan | InfoKind::Wireguard));
-    kind && link.alias.as_deref().is_some_and(|text| text.starts_with(&alias(tag, "")))
+    link.is_tunnel() && link.alias.as_deref().is_some_and(|text| text.starts_with(&alias(tag, "")))
 }
 
 /// Returns whether a previous process created the link but exited before marking it: it is of a
 /// kind that we create, has no alias, and is down.
 fn is_unfinished(link: &Link) -> bool {
-    let kind = matches!(link.kind, Some(InfoKind::Vxlan | InfoKind::Wireguard));
-    kind && link.alias.is_none() && !link.up
+    link.is_tunnel() && link.alias.is_none() && !link.up
 }
 
 fn is_ours(message: &RouteMessage) -> bool {
@@ -574,43 +535,6 @@ fn default_route_interfaces(message: &RouteMessage) -> Vec<u32> {
         _ => Vec::new(),
     });
     interfaces.collect()
-}
-
-fn read_link(message: LinkMessage) -> Link {
-    let mut link = Link {
-        index: message.header.index,
-        name: String::new(),
-        mtu: 0,
-        up: message.header.flags.contains(LinkFlags::Up),
-        alias: None,
-        mac: Vec::new(),
-        is_filtered: false,
-        kind: None,
-        master: None,
-    };
-    for attribute in message.attributes {
-        match attribute {
-            LinkAttribute::IfName(name) => link.name = name,
-            LinkAttribute::Mtu(mtu) => link.mtu = mtu,
-            LinkAttribute::IfAlias(text) => link.alias = Some(text),
-            LinkAttribute::Address(mac) => link.mac = mac,
-            LinkAttribute::Controller(index) => link.master = Some(index),
-            LinkAttribute::LinkInfo(infos) => {
-                link.is_filtered = infos.iter().any(|info| match info {
-                    LinkInfo::Data(InfoData::Bridge(options)) => {
-                        options.contains(&InfoBridge::NfCallIpTables(true))
-                    }
-                    _ => false,
-                });
-                link.kind = infos.into_iter().find_map(|info| match info {
-                    LinkInfo::Kind(kind) => Some(kind),
-                    _ => None,
-                });
-            }
-            _ => {}
-        }
-    }
-    link
 }
 
 /// Returns the local address in a message, with its prefix length.

@@ -1,5 +1,5 @@
-//! A minimal netlink implementation (attributes, requests and dumps) for nf_tables and for
-//! WireGuard's generic netlink.
+//! A minimal netlink implementation (attributes, requests and dumps) for nf_tables,
+//! WireGuard's generic netlink, and the lists of links and routes.
 
 use std::io;
 
@@ -134,6 +134,10 @@ pub(crate) struct Netlink {
 impl Netlink {
     pub(crate) fn netfilter() -> io::Result<Self> {
         Self::open(NETLINK_NETFILTER)
+    }
+
+    pub(crate) fn route() -> io::Result<Self> {
+        Self::open(NETLINK_ROUTE)
     }
 
     pub(crate) fn generic() -> io::Result<Self> {

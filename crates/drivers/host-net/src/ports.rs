@@ -251,7 +251,7 @@ async fn ensure_routes(
     hairpin_ports: &mut HairpinPorts,
     outcome: &mut EnsureOutcome,
 ) -> Result<(HostSupport, BTreeSet<IpAddr>), HostError> {
-    // A new connection each time: a dump that was cancelled midway would block the next one.
+    // A new connection each time: a list of rules that was cancelled midway would block the next one.
     let ip = RouteNetlink::open()?;
     let (links, addresses) = (ip.links().await?, ip.indexed_addresses().await?);
     let mut support = HostSupport::default();

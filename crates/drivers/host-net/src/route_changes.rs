@@ -74,7 +74,7 @@ impl RouteChanges {
 }
 
 /// Returns whether a message is of a kind that the `veth` link of every container causes.
-fn is_about_container(kind: u16, body: &[u8]) -> bool {
+pub(crate) fn is_about_container(kind: u16, body: &[u8]) -> bool {
     const INET6: u8 = 10;
     const SCOPE_LINK: u8 = 253;
     let find = |header: usize, kind| attribute(body.get(header..).unwrap_or_default(), kind);
