@@ -130,6 +130,55 @@ fn clients_follow_the_primary_and_members_stop_in_turn() -> Result<()> {
 }
 
 #[test]
+fn a_primary_accepts_no_write_that_an_election_in_the_absence_of_its_node_would_lose() -> Result<()>
+{
+    let Some(rig) = Rig::require(3) else { return Ok(()) };
+    rig.hosts().iter().try_for_each(|host| host.image("redis"))?;
+    let mut cluster = Cluster::form(&rig, "")?;
+    let laptop = Developer::new(&rig[1], &smr_binary()?, &cluster[1])?;
+    let everywhere =
+        project(1).replace("stop_signal: SIGKILL", "stop_signal: SIGKILL, deploy: {mode: global}");
+    laptop.write("compose.yaml", &everywhere)?;
+    laptop.ok(APPLY)?;
+
+    let [(_, first), (_, second), _] = cluster.running("shop-db-")?[..] else {
+        panic!("not three members")
+    };
+    let clients = cluster.running("shop-client-")?;
+    let on = |host: u32, script: &str| -> Result<String> {
+        let (client, _) = clients.iter().find(|it| it.1 == host).expect("each node has a client");
+        let output = rig[host].docker_cli().args(["exec", client, "sh", "-c", script]).output()?;
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    let acknowledged =
+        || Ok::<u32, anyhow::Error>(on(first, "grep -c '^[0-9]' /tmp/writes")?.parse()?);
+    let grows = |what: &str| {
+        let before = acknowledged()?;
+        eventually(what, || Ok((acknowledged()? > before).to_string()), "true")
+    };
+
+    // One connection, which the client does not open again.
+    on(
+        first,
+        "touch /tmp/writes; (redis-cli -h db -r -1 -i 0.05 incr orders; echo ended) >/tmp/writes 2>&1 &",
+    )?;
+    grows("the first writes")?;
+    cluster.node(first).restart()?;
+    grows("the connection to outlast a restart")?;
+
+    cluster.node(first).kill()?;
+    on(second, "redis-cli -h shop-db-2 replicaof no one")?;
+    let before = acknowledged()?;
+    let role = || on(second, "timeout 3 redis-cli -h db role");
+    eventually("the name to lead to the new primary", role, "master")?;
+
+    cluster.node(first).spawn()?;
+    eventually("the reset", || on(first, "tail -1 /tmp/writes"), "ended")?;
+    assert_eq!(acknowledged()?, before);
+    Ok(())
+}
+
+#[test]
 fn members_share_a_single_node_with_a_volume_each() -> Result<()> {
     let Some(rig) = Rig::require(1) else { return Ok(()) };
     rig[1].image("redis")?;

@@ -77,9 +77,11 @@ fn names_resolve_after_the_first_network_is_removed_and_on_an_internal_one() {
     }
 
     run("n2", "db", "back");
-    run("n1", "web", "first");
-    ok(one, "network connect back web");
-    ok(one, "network disconnect first web");
+    for (name, network) in [("web", "first"), ("own", "first --dns 192.0.2.53")] {
+        run("n1", name, network);
+        ok(one, &format!("network connect back {name}"));
+        ok(one, &format!("network disconnect first {name}"));
+    }
     ok(one, "network rm first");
     wait("the engine's network to go", LIMIT, || {
         let listed = rig[1].docker_cli().args(["network", "ls"]).output().unwrap().stdout;
@@ -88,6 +90,7 @@ fn names_resolve_after_the_first_network_is_removed_and_on_an_internal_one() {
     })
     .unwrap();
     reaches("web", "db");
+    reaches("own", "db");
 
     run("n2", "vault", "closed");
     run("n1", "clerk", "closed");

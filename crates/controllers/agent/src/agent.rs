@@ -72,7 +72,8 @@ pub struct Agent {
     one_offs: OneOffs,
     receiver: crate::CopyReceiver,
     disk: EngineDisk,
-    engine: watch::Receiver<EngineStatus>,
+    engine: Arc<dyn ContainerEngine>,
+    engine_status: watch::Receiver<EngineStatus>,
     settled: watch::Receiver<u64>,
     local_endpoints: watch::Receiver<Arc<LocalEndpoints>>,
     networks: watch::Receiver<Networks>,
@@ -208,7 +209,7 @@ impl Agent {
             tokio::spawn(async { tidy_logs.await.unwrap_or_default() }),
             tokio::spawn(async { save_copies.await.unwrap_or_default() }),
             tokio::spawn(async { monitor_disk.await.unwrap_or_default() }),
-            tokio::spawn(monitor::run(engine, messages, stop.clone())),
+            tokio::spawn(monitor::run(Arc::clone(&engine), messages, stop.clone())),
             tokio::spawn(reconciler.run(desired_rx, stop.clone())),
             tokio::spawn(lister.run(queries, stop.clone())),
             tokio::spawn(control_loop.run(inbox, stop.clone())),
@@ -223,7 +224,8 @@ impl Agent {
             one_offs,
             receiver,
             disk,
-            engine: engine_status,
+            engine,
+            engine_status,
             settled,
             local_endpoints,
             networks,
@@ -249,9 +251,14 @@ impl Agent {
         self.receiver.clone()
     }
 
+    /// Returns the engine, for reading.
+    pub fn engine(&self) -> Arc<dyn ContainerEngine> {
+        Arc::clone(&self.engine)
+    }
+
     /// Subscribes to the engine's availability.
     pub fn engine_status(&self) -> watch::Receiver<EngineStatus> {
-        self.engine.clone()
+        self.engine_status.clone()
     }
 
     /// Subscribes to the space on the engine's disk; see [`EngineDisk::space`].

@@ -10,7 +10,7 @@ use std::{
 
 use ipnet::IpNet;
 use smr_engine::{Network, NetworkRequest};
-use smr_model::{EngineSpec, Kind, ObjectKey, ReplicaKey, docker_names::GROUP};
+use smr_model::{EngineSpec, Kind, ObjectKey, ReplicaKey};
 
 /// Name of the network that connects the containers of all nodes.
 pub use smr_endpoints::CLUSTER;
@@ -192,9 +192,7 @@ impl Resolver {
         // The engine asks each server once and waits 4 s. While the node restarts, the second entry
         // reaches the next process; a fallback would deny that cluster names exist.
         if is_serial && spec.dns.is_empty() {
-            // A container of `docker run` can leave its network, whose address goes when that is removed.
-            let lasting = self.listen_addresses.get(BRIDGE).filter(|_| replica.group == GROUP);
-            servers.insert(0, lasting.unwrap_or(listen_address).to_string());
+            servers.insert(0, listen_address.to_string());
         }
         servers.truncate(MAX_NAME_SERVERS.max(spec.dns.len() + 1));
         spec.dns = servers;

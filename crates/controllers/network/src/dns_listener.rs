@@ -3,8 +3,8 @@
 //! as Pi-hole.
 
 use std::{
-    collections::{BTreeSet, HashSet},
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    collections::{BTreeMap, BTreeSet, HashSet},
+    net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4},
 };
 
 use smr_dns::{ListenError, Server};
@@ -29,6 +29,8 @@ pub(crate) struct DnsListener {
     port: u16,
     /// The addresses on which port 53 is bound directly, because it is not redirected.
     direct: BTreeSet<Ipv4Addr>,
+    /// The addresses of removed networks, each with the one that answers for it.
+    former: BTreeMap<Ipv4Addr, Ipv4Addr>,
 }
 
 impl DnsListener {
@@ -36,7 +38,7 @@ impl DnsListener {
     /// on the host.
     pub(crate) fn new(interface: &str) -> Self {
         let redirects = Redirects::new(interface);
-        Self { redirects, port: DNS_PORT, direct: BTreeSet::new() }
+        Self { redirects, port: DNS_PORT, direct: BTreeSet::new(), former: BTreeMap::new() }
     }
 
     /// Removes the rules that an earlier process left, on a node that no longer serves DNS.
@@ -54,6 +56,15 @@ impl DnsListener {
         let excluded = with_own_dns.iter().filter_map(v4).collect();
         let server = servers.iter().find_map(v4);
         self.redirects.set_fallback(server.map(|server| Fallback { server, excluded }));
+    }
+
+    /// Lets the resolver on the default bridge answer for the addresses of removed networks.
+    pub(crate) fn set_former(
+        &mut self,
+        former: BTreeSet<Ipv4Addr>,
+        default_bridge: Option<Ipv4Addr>,
+    ) {
+        self.former = former.into_iter().filter_map(|it| Some((it, default_bridge?))).collect();
     }
 
     /// Serves DNS on exactly these bridge addresses. Returns the resulting addresses, and errors
@@ -91,16 +102,20 @@ impl DnsListener {
     /// Redirects port 53 on these addresses to the listen port. Returns the addresses for which
     /// that succeeded.
     fn redirect(&mut self, to: &BTreeSet<Ipv4Addr>) -> BTreeSet<Ipv4Addr> {
-        let udp_and_tcp = |to: &Ipv4Addr| {
-            let (to, target_port) = (*to, self.port);
+        let mut servers = self.former.clone();
+        servers.retain(|_, server| to.contains(server));
+        servers.extend(to.iter().map(|it| (*it, *it)));
+
+        let udp_and_tcp = |(to, server)| {
+            let target = SocketAddrV4::new(server, self.port);
             [Protocol::Udp, Protocol::Tcp].map(|protocol| Redirect {
                 to,
                 protocol,
                 port: DNS_PORT,
-                target_port,
+                target,
             })
         };
-        match self.redirects.ensure(&to.iter().flat_map(udp_and_tcp).collect()) {
+        match self.redirects.ensure(&servers.into_iter().flat_map(udp_and_tcp).collect()) {
             Ok(()) => to.clone(),
             // The caller falls back to binding port 53 directly.
             Err(error) => {

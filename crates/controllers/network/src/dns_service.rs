@@ -47,6 +47,8 @@ pub(crate) struct DnsService {
     pub(crate) diff: ZoneDiff,
     /// The host ports that replicas publish, which the resolver must avoid.
     pub(crate) published: watch::Receiver<smr_agent::HostPorts>,
+    /// The addresses of removed networks that containers still ask.
+    pub(crate) former: watch::Receiver<BTreeSet<Ipv4Addr>>,
     pub(crate) listener: DnsListener,
 }
 
@@ -110,6 +112,7 @@ impl DnsService {
                 Ok(()) = unreachable.changed() => endpoints.set_unreachable(&unreachable.borrow_and_update()),
                 Ok(()) = self.networks.changed() => self.listen(server, &host, &addresses),
                 Ok(()) = self.published.changed() => self.listen(server, &host, &addresses),
+                Ok(()) = self.former.changed() => self.listen(server, &host, &addresses),
                 _ = ticker.tick() => {
                     addresses = own_addresses().await;
                     let now = host_resolver();
@@ -209,6 +212,8 @@ impl DnsService {
             &self.context.config.dns,
             &self.published.borrow_and_update(),
         );
+        let default_bridge = networks.get("bridge").and_then(bridge_address);
+        self.listener.set_former(self.former.borrow_and_update().clone(), default_bridge);
         let (addresses, errors) =
             self.listener.listen(server, &bridges.keys().copied().collect(), port);
         let failed: Vec<String> = errors.iter().map(ToString::to_string).collect();

@@ -86,7 +86,7 @@ fn required_rules(
     networks: &Networks,
 ) -> Vec<InputRule> {
     let etcd = (config.etcd.enabled && config.etcd.containers).then_some(etcd_api::PORT);
-    // The containers of `docker run` ask the resolver on the default network, whichever they are on.
+    // The resolver on the default network also answers for networks that were removed.
     let lasting = networks.get("bridge").and_then(bridge_address);
     let targets = |gateway: Ipv4Addr| {
         let addresses = [gateway].into_iter().chain(lasting.filter(|it| *it != gateway));

@@ -186,7 +186,17 @@ impl Network {
         }
 
         if self.config.dns.enabled {
+            let (found, former) = watch::channel(BTreeSet::new());
+            let search = crate::former_resolvers::run(
+                context.clone(),
+                agent.engine(),
+                agent.networks(),
+                found,
+            );
+            self.tasks.push(tokio::spawn(search));
+
             let names = dns_service::DnsService {
+                former,
                 context: context.clone(),
                 local: agent.local_endpoints(),
                 networks: agent.networks(),

@@ -10,6 +10,8 @@ use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_host_net::{Service, ServiceBridge, ServiceRouting};
 use smr_model::ServiceKey;
 
+use crate::primaries::PrimaryRoutes;
+
 /// The inputs of the service rules other than endpoints.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HostInterfaces {
@@ -65,13 +67,10 @@ impl ServicePlanner {
         self.objects.keys().cloned().collect()
     }
 
-    /// Returns each virtual address that leads to a primary, with the address of that primary.
-    pub(crate) fn primaries(&self, endpoints: &Endpoints) -> BTreeSet<(Ipv4Addr, Ipv4Addr)> {
+    /// Returns the routes of the objects that lead only to a primary.
+    pub(crate) fn primaries(&self, endpoints: &Endpoints) -> PrimaryRoutes {
         let services = endpoints.objects_with_primary().filter_map(|it| self.objects.get(it));
-        let pairs = services.flatten().flat_map(|(address, (_, replicas))| {
-            replicas.iter().map(move |replica| (*address, *replica))
-        });
-        pairs.collect()
+        services.flatten().map(|(address, (_, replicas))| (*address, replicas.clone())).collect()
     }
 
     /// Returns the desired routing.

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::{IpAddr, Ipv4Addr},
+    net::IpAddr,
     sync::Arc,
     time::Duration,
 };
@@ -14,15 +14,14 @@ use smr_config::Config;
 use smr_control::Reflector;
 use smr_endpoints::{Endpoints, LocalEndpoints};
 use smr_engine::Network;
-use smr_host_net::{
-    HostError, ServiceBridge, ServiceRouting, ServiceRules, reset_connections_through,
-};
+use smr_host_net::{HostError, ServiceBridge, ServiceRouting, ServiceRules};
 use smr_mesh::is_isolated_bridge;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
     AppliedRevisions, NetworkContext,
     error_chain::error_chain,
+    primaries::Primaries,
     purge::BRIDGE_NAME_OPTION,
     service_plan::{HostInterfaces, ServicePlanner},
 };
@@ -85,19 +84,6 @@ impl Services {
         }
     }
 
-    /// Clients of a former primary would keep their connections, and fail at every write.
-    fn reset_connections(&self, former: Vec<(Ipv4Addr, Ipv4Addr)>) {
-        if former.is_empty() {
-            return;
-        }
-        let tag = self.context.config.overlay.interface.clone();
-        tokio::spawn(async move {
-            if let Err(error) = reset_connections_through(&tag, &former).await {
-                tracing::warn!(error = %error_chain(&error), "cannot reset the connections to a former primary");
-            }
-        });
-    }
-
     async fn follow(&mut self, mut rules: ServiceRules) {
         let mut endpoints = Endpoints::new(self.context.control.node_id());
         let mut changes = Reflector::for_cache::<Endpoints>(self.context.control.store());
@@ -106,10 +92,10 @@ impl Services {
         let mut planner = ServicePlanner::default();
 
         // Keep the previous process's rules until the full state is loaded.
+        let mut primaries = Primaries::start(&self.context.config, &self.context.control).await;
         changes.update(&mut endpoints).await;
         let mut installed: Option<ServiceRouting> = None;
         let mut has_rules = false;
-        let mut primaries = BTreeSet::new();
         let started = Instant::now();
 
         loop {
@@ -144,9 +130,11 @@ impl Services {
                 installed = self.apply(&mut rules, plan).await;
                 has_rules = installed.as_ref().map_or(has_rules, |it| !it.services.is_empty());
             }
-            if installed.is_some() {
-                let former = std::mem::replace(&mut primaries, planner.primaries(&endpoints));
-                self.reset_connections(former.difference(&primaries).copied().collect());
+            let is_overdue = started.elapsed() >= LOAD_WAIT;
+            if installed.is_some() || is_overdue {
+                primaries
+                    .update(planner.primaries(&endpoints), &endpoints.own_primaries(&local))
+                    .await;
             }
 
             // A rejected change leaves the earlier rules in place. If the kernel never took any, DNS
@@ -155,7 +143,7 @@ impl Services {
                 self.applied.objects_with_virtual_ip.send_replace(planner.objects());
                 installed.is_some() || !has_rules
             } else {
-                started.elapsed() >= LOAD_WAIT || planner.objects().is_empty()
+                is_overdue || planner.objects().is_empty()
             };
             if is_current {
                 self.applied.services.set_applied(local.version, endpoints.revision());

@@ -124,6 +124,10 @@ pub struct Container {
     pub ports: Vec<PublishedPort>,
     /// Whether it or its image exposes a TCP port, also without a network; only from `inspect`.
     pub exposes_tcp: bool,
+    /// The name servers that it was created with; only from `inspect`.
+    pub name_servers: Vec<IpAddr>,
+    /// The search domains that it was created with; only from `inspect`.
+    pub search_domains: Vec<String>,
     /// Its logging driver.
     pub log_driver: String,
     /// Its entrypoint; only from `inspect`. It may contain secrets.

@@ -11,7 +11,7 @@
 use std::{
     collections::BTreeSet,
     fmt, io,
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr, SocketAddrV4},
 };
 
 use ipnet::IpNet;
@@ -19,12 +19,11 @@ use ipnet::IpNet;
 use crate::{
     HostError, Protocol,
     conntrack::{Connections, Filter},
-    firewall::{self, nft_error},
-    netlink::Netlink,
     nft::{
         self, Chain, Change, Elements, Expressions, Family, Hook, MembersKind, NamedSet, Ruleset,
         Side, Value,
     },
+    owned_table::{OwnedTable, remove_leftovers},
     services::NO_REPLICA_GRACE,
 };
 
@@ -47,23 +46,23 @@ const fn nat_chains(priority: i32) -> [Chain; 2] {
     ]
 }
 
-/// A redirect from one port to another on an address of this host.
+/// A redirect from a port to a server on this host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Redirect {
-    /// The address.
+    /// The address that clients connect to.
     pub to: Ipv4Addr,
     /// The protocol of both ports.
     pub protocol: Protocol,
     /// The port that clients connect to.
     pub port: u16,
-    /// The port that the server listens on.
-    pub target_port: u16,
+    /// Where the server listens.
+    pub target: SocketAddrV4,
 }
 
 impl fmt::Display for Redirect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { to, protocol, port, target_port } = self;
-        write!(f, "{to} {} {port} is answered at {target_port}", protocol.name())
+        let Self { to, protocol, port, target } = self;
+        write!(f, "{to} {} {port} is answered at {target}", protocol.name())
     }
 }
 
@@ -133,7 +132,7 @@ fn delete_bypassing_flows(redirects: &BTreeSet<Redirect>) -> io::Result<()> {
         flow.protocol == Protocol::Udp.number()
             && redirects.iter().any(|it| {
                 flow.address == SocketAddr::from((it.to, it.port))
-                    && flow.replica != SocketAddr::from((it.to, it.target_port))
+                    && flow.replica != SocketAddr::V4(it.target)
             })
     });
     connections.delete(&flows)
@@ -141,13 +140,7 @@ fn delete_bypassing_flows(redirects: &BTreeSet<Redirect>) -> io::Result<()> {
 
 /// Deletes the tables that an earlier process left behind.
 pub(crate) fn remove_leftover(tag: &str) -> Result<(), HostError> {
-    let mut socket = firewall::open()?;
-    let found = nft::tables(&mut socket, Family::Inet).unwrap_or_default();
-    for table in [table(tag), restart_table(tag)].iter().filter(|it| found.contains(it)) {
-        // This fails while the table has a live owner, which deletes it on exit.
-        let _ = nft::commit(&mut socket, vec![nft::delete_table(Family::Inet, table)]);
-    }
-    Ok(())
+    remove_leftovers(&[table(tag), restart_table(tag)])
 }
 
 /// The redirects of one process. When this value is dropped or the process exits, they are removed
@@ -157,15 +150,14 @@ pub struct Redirects {
     tag: String,
     /// `None` initially and after an error.
     installed: Option<BTreeSet<Redirect>>,
-    /// The socket that owns the table; closing it deletes the table.
-    socket: Option<Netlink>,
+    table: Option<OwnedTable>,
     fallback: Option<Fallback>,
 }
 
 impl Redirects {
     /// Creates an empty set of redirects. `tag` is the prefix of the table names.
     pub fn new(tag: &str) -> Self {
-        Self { tag: tag.to_owned(), installed: None, socket: None, fallback: None }
+        Self { tag: tag.to_owned(), installed: None, table: None, fallback: None }
     }
 
     /// Sets the server for the time after this process.
@@ -191,7 +183,7 @@ impl Redirects {
             }
             self.ensure_restart_rules(wanted, is_known);
         } else if !is_known {
-            self.remove();
+            self.table = None;
             remove_leftover(&self.tag)?;
         }
         self.installed = Some(wanted.clone());
@@ -203,7 +195,7 @@ impl Redirects {
         let mut changes = Vec::new();
         for chain in &CHAINS {
             changes.extend(wanted.iter().map(|it| {
-                let rule = it.packets().redirect_to(it.target_port);
+                let rule = it.packets().dnat_to_endpoint(it.target);
                 nft::append_rule(Family::Inet, &table, chain.name, rule, &it.to_string())
             }));
         }
@@ -211,7 +203,7 @@ impl Redirects {
     }
 
     fn has_rules(&mut self, wanted: &BTreeSet<Redirect>) -> bool {
-        let Some(socket) = &mut self.socket else { return false };
+        let Some(OwnedTable { socket, .. }) = &mut self.table else { return false };
         let rules = nft::rules(socket, Family::Inet, &table(&self.tag), None);
         rules.is_ok_and(|rules| rules.len() == CHAINS.len() * wanted.len())
     }
@@ -222,31 +214,18 @@ impl Redirects {
         let table = table(&self.tag);
         let flushes = CHAINS.iter().map(|chain| nft::flush_chain(Family::Inet, &table, chain.name));
         let changes: Vec<Change> = flushes.chain(self.rules(wanted)).collect();
-        self.socket.as_mut().is_some_and(|socket| nft::commit(socket, changes).is_ok())
+        self.table.as_mut().is_some_and(|it| nft::commit(&mut it.socket, changes).is_ok())
     }
 
     fn create_table(&mut self, wanted: &BTreeSet<Redirect>) -> Result<(), HostError> {
-        self.remove();
-        let (mut socket, table) = (firewall::open()?, table(&self.tag));
-        let changes = |fresh: Change| {
-            // A killed process may have left an unowned table. Deleting a missing table fails, so
-            // create it first.
-            let mut changes = vec![
-                nft::add_table(Family::Inet, &table),
-                nft::delete_table(Family::Inet, &table),
-                fresh,
-            ];
-            changes.extend(CHAINS.iter().map(|chain| nft::add_chain(Family::Inet, &table, chain)));
-            changes.extend(self.rules(wanted));
-            changes
+        self.table = None;
+        let name = table(&self.tag);
+        let contents = || {
+            let chains = CHAINS.iter().map(|chain| nft::add_chain(Family::Inet, &name, chain));
+            chains.chain(self.rules(wanted)).collect()
         };
-        // Table ownership requires Linux 5.12.
-        let result = nft::commit(&mut socket, changes(nft::add_owned_table(Family::Inet, &table)))
-            .or_else(|_| nft::commit(&mut socket, changes(nft::add_table(Family::Inet, &table))));
-        result.map_err(|(step, source)| {
-            nft_error(&format!("create table `inet {table}` (step {step})"), source)
-        })?;
-        self.socket = Some(socket);
+        self.table = Some(OwnedTable::create(name.clone(), contents)?);
+
         if let Err(error) = delete_bypassing_flows(wanted) {
             tracing::debug!(%error, "cannot delete the flows that bypass the redirects");
         }
@@ -256,7 +235,7 @@ impl Redirects {
     /// Writes the table for the next restart, which also resets its timers. The redirects work
     /// without it, so a failure is only logged.
     fn ensure_restart_rules(&mut self, wanted: &BTreeSet<Redirect>, is_known: bool) {
-        let Some(socket) = &mut self.socket else { return };
+        let Some(OwnedTable { socket, .. }) = &mut self.table else { return };
         let (table, rules) =
             (restart_table(&self.tag), restart_rules(wanted, self.fallback.as_ref()));
         if is_known && rules.is_intact(socket, &table).unwrap_or(false) {
@@ -266,19 +245,5 @@ impl Redirects {
         {
             tracing::debug!(%error, step, "cannot create table `inet {table}`");
         }
-    }
-
-    fn remove(&mut self) {
-        if let Some(mut socket) = self.socket.take() {
-            // The table may already be gone, and an owned table is deleted with the socket anyway.
-            let _ =
-                nft::commit(&mut socket, vec![nft::delete_table(Family::Inet, &table(&self.tag))]);
-        }
-    }
-}
-
-impl Drop for Redirects {
-    fn drop(&mut self) {
-        self.remove();
     }
 }

@@ -67,16 +67,16 @@ pub async fn reset_connections_to(tag: &str, subnets: &[Ipv4Net]) -> Result<usiz
     reset(tag, is_lost, |it| [it.address, it.replica]).await
 }
 
-/// Like [`reset_connections_to`], for those that a virtual address has led to a replica, given as pairs.
+/// Like [`reset_connections_to`], for those for whose virtual address and replica `is_ended` holds.
 /// The replica's other connections stay, such as those to its peers.
 pub async fn reset_connections_through(
     tag: &str,
-    pairs: &[(Ipv4Addr, Ipv4Addr)],
+    is_ended: impl Fn(Ipv4Addr, Ipv4Addr) -> bool,
 ) -> Result<usize, HostError> {
     let is_listed = |it: &Connection| {
-        pairs
-            .iter()
-            .any(|(address, replica)| it.address.ip() == *address && it.replica.ip() == *replica)
+        v4(it.address)
+            .zip(v4(it.replica))
+            .is_some_and(|(address, replica)| is_ended(*address.ip(), *replica.ip()))
     };
     reset(tag, is_listed, |it| [it.address]).await
 }

@@ -39,6 +39,15 @@ pub struct Endpoint<'a> {
     pub address: IpAddr,
 }
 
+/// The addresses of a node's primaries that members on other nodes can replace.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct OwnPrimaries {
+    /// Those of all of them.
+    pub all: BTreeSet<IpAddr>,
+    /// Those of the ones that another primary has replaced, and that have yet to notice.
+    pub replaced: BTreeSet<IpAddr>,
+}
+
 /// By replica, the addresses of a container and the names that lead to itself when it asks.
 pub type OwnNames = BTreeMap<ReplicaKey, (BTreeMap<String, String>, Vec<String>)>;
 
@@ -362,6 +371,29 @@ impl Endpoints {
     pub fn objects_with_primary(&self) -> impl Iterator<Item = &ServiceKey> {
         let all = self.sets.services.iter();
         all.filter(|(_, it)| it.has_primary && !it.is_single()).map(|(key, _)| key)
+    }
+
+    /// Returns this node's members that pass their `primary` check, and have peers on other nodes.
+    pub fn own_primaries(&self, local: &LocalEndpoints) -> OwnPrimaries {
+        let mut found = OwnPrimaries::default();
+
+        for (key, _) in local.roles.iter().filter(|(_, role)| role.is_primary()) {
+            let set = self.set_of(&key.service()).unwrap_or_else(|| key.service());
+            let mut names: Vec<_> =
+                self.services_of_set(&set.group, &set.name).iter().map(|it| &it.name).collect();
+            names.push(&set.name);
+            let mut members = names.iter().flat_map(|name| self.running(local, &set.group, name));
+            if members.all(|it| it.node == self.me) {
+                continue;
+            }
+
+            let addresses: Vec<_> = self.for_replica(local, key).map(|it| it.address).collect();
+            if self.for_object(local, &set.group, &set.name).any(|it| it.replica != key) {
+                found.replaced.extend(&addresses);
+            }
+            found.all.extend(addresses);
+        }
+        found
     }
 
     /// Returns the endpoints of all running replicas of an object, ready or not.

@@ -20,7 +20,7 @@ mod rank;
 mod record;
 mod services;
 
-pub use endpoints::{Endpoint, EndpointChanges, Endpoints, Links, OwnNames};
+pub use endpoints::{Endpoint, EndpointChanges, Endpoints, Links, OwnNames, OwnPrimaries};
 pub use local::{Condition, ExposedPorts, LocalEndpoints};
 pub use services::{AddressRange, ServiceChanges, Services};
 

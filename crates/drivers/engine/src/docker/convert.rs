@@ -453,6 +453,7 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
     let failed_start = engine_state == EngineState::Created && state.exit_code.unwrap_or(0) != 0;
     let networks =
         response.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
+    let host = response.host_config.unwrap_or_default();
     Container {
         id: response.id.unwrap_or_default(),
         name: plain_name(response.name.iter().map(String::as_str)),
@@ -477,7 +478,9 @@ pub(super) fn from_inspect(response: ContainerInspectResponse) -> Container {
         mounts: mounts::mounted(response.mounts.as_deref()),
         ports: ports::inspected_ports(response.network_settings.and_then(|it| it.ports).as_ref()),
         exposes_tcp: config.exposed_ports.iter().flatten().any(|port| port.ends_with("/tcp")),
-        log_driver: response.host_config.and_then(|it| it.log_config?.typ).unwrap_or_default(),
+        name_servers: host.dns.iter().flatten().filter_map(|it| it.parse().ok()).collect(),
+        search_domains: host.dns_search.unwrap_or_default(),
+        log_driver: host.log_config.and_then(|it| it.typ).unwrap_or_default(),
         entrypoint: config.entrypoint.unwrap_or_default(),
         command: config.cmd.unwrap_or_default(),
     }

@@ -295,16 +295,6 @@ impl Expressions {
         self.push("masq", Attributes::new())
     }
 
-    /// Redirects the packet to another port of the same address.
-    pub(in super::super) fn redirect_to(self, port: u16) -> Self {
-        const DESTINATION: u32 = 1;
-        const V4: u32 = 2;
-        let value = Attributes::new().bytes(1, &port.to_be_bytes());
-        let nat = Attributes::new().number(1, DESTINATION).number(2, V4).number(5, REGISTER);
-        self.push("immediate", Attributes::new().number(1, REGISTER).nested(2, value))
-            .push("nat", nat)
-    }
-
     /// Translates the source address to itself. This fixes the connection's NAT decision, so later
     /// chains such as Docker's do not masquerade it.
     pub(in super::super) fn keep_source(self, network: IpNet) -> Self {

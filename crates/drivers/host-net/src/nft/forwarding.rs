@@ -1,6 +1,6 @@
 //! Rule expressions for forwarding published ports: marks, port lookups and translation of ports.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddrV4};
 
 use ipnet::IpNet;
 
@@ -86,6 +86,11 @@ impl Expressions {
         self.push("ct", Attributes::new().number(1, REGISTER).number(2, key))
     }
 
+    /// Matches packets in the direction in which their connection was opened.
+    pub(crate) fn request(self) -> Self {
+        self.ct(CT_DIRECTION).compare(EQUAL, &[0])
+    }
+
     /// Matches packets in the reply direction of their connection.
     pub(crate) fn reply(self) -> Self {
         self.ct(CT_DIRECTION).compare(EQUAL, &[1])
@@ -129,6 +134,11 @@ impl Expressions {
     pub(crate) fn set_connection_mark(self, bit: u32) -> Self {
         let store = Attributes::new().number(2, CT_MARK).number(4, REGISTER);
         self.ct(CT_MARK).set_bit(bit).push("ct", store)
+    }
+
+    /// Matches packets whose mark lacks this bit.
+    pub(crate) fn without_packet_mark(self, bit: u32) -> Self {
+        self.meta(META_MARK).mask(&bit.to_ne_bytes()).compare(EQUAL, &[0; 4])
     }
 
     /// Sets a bit of the packet's mark, and keeps the others.
@@ -189,6 +199,14 @@ impl Expressions {
     /// Translates the destination to the slot of the loaded index in the rule's own map.
     pub(super) fn dnat_to_slot(self, map_id: u32, is_v4: bool) -> Self {
         self.map_lookup(RoundRobinMap::NAME, map_id, REGISTER).dnat_with_port(is_v4)
+    }
+
+    /// Translates the destination to this address and port.
+    pub(crate) fn dnat_to_endpoint(self, endpoint: SocketAddrV4) -> Self {
+        let bytes = [&endpoint.ip().octets()[..], &endpoint.port().to_be_bytes(), &[0; 2]].concat();
+        let value = Attributes::new().bytes(1, &bytes);
+        self.push("immediate", Attributes::new().number(1, REGISTER).nested(2, value))
+            .dnat_with_port(true)
     }
 
     fn dnat_with_port(self, is_v4: bool) -> Self {

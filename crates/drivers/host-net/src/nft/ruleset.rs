@@ -60,9 +60,14 @@ impl Ruleset {
     /// Returns the changes that replace the whole table.
     pub(crate) fn replace_all(&self, table: &str, base_chains: &[Chain]) -> Vec<Change> {
         // Deleting a missing table fails, so create it first.
-        let mut changes =
-            vec![add_table(INET, table), delete_table(INET, table), add_table(INET, table)];
-        changes.extend(base_chains.iter().map(|chain| add_chain(INET, table, chain)));
+        let reset = [add_table(INET, table), delete_table(INET, table), add_table(INET, table)];
+        reset.into_iter().chain(self.contents(table, base_chains)).collect()
+    }
+
+    /// Returns the changes that fill an empty table.
+    pub(crate) fn contents(&self, table: &str, base_chains: &[Chain]) -> Vec<Change> {
+        let mut changes: Vec<_> =
+            base_chains.iter().map(|chain| add_chain(INET, table, chain)).collect();
         changes.extend(self.sets.iter().map(|(set, _)| add_named_set(INET, table, set)));
         let empty = Self {
             chains: base_chains.iter().map(|chain| (chain.name.to_owned(), Vec::new())).collect(),

@@ -58,10 +58,10 @@ fn a_port_held_by_another_program_is_redirected_to_ours() {
             to: "10.10.1.1".parse().unwrap(),
             protocol,
             port: 53,
-            target_port: 10_053,
+            target: "10.10.1.1:10053".parse().unwrap(),
         };
         let all = BTreeSet::from([redirect(Protocol::Udp), redirect(Protocol::Tcp)]);
-        let listed = || run("nft list ruleset").matches("is answered at 10053").count();
+        let listed = || run("nft list ruleset").matches("is answered at 10.10.1.1:10053").count();
 
         let mut redirects = Redirects::new("smr0");
         redirects.ensure(&all).unwrap();
@@ -113,8 +113,12 @@ fn containers_reach_the_fallback_until_the_next_process_starts() {
             };
             let start = |excluded: &str| {
                 let to = "10.10.1.1".parse().unwrap();
-                let redirect =
-                    Redirect { to, protocol: Protocol::Udp, port: 53, target_port: 10_053 };
+                let redirect = Redirect {
+                    to,
+                    protocol: Protocol::Udp,
+                    port: 53,
+                    target: "10.10.1.1:10053".parse().unwrap(),
+                };
                 let mut redirects = Redirects::new("smr0");
                 redirects.ensure(&[redirect].into()).unwrap();
                 let excluded = [excluded.parse().unwrap()].into();

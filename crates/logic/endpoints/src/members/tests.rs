@@ -132,3 +132,22 @@ fn a_member_that_is_scaled_away_loses_its_name() {
     cluster.define("db", json!({"replicas": 1, "members": {}}));
     assert!(cluster.replica(&key("db", 2)).is_empty());
 }
+
+#[test]
+fn only_a_primary_with_peers_elsewhere_can_be_replaced() {
+    let mut cluster = Cluster::new();
+    cluster.define("db", json!({"replicas": 2, "members": {"primary": {}}}));
+    let mut local = LocalEndpoints::default();
+    local.replicas.insert(key("db", 1), [("cluster".to_owned(), "10.0.9.2".to_owned())].into());
+    local.roles.insert(key("db", 1), serde_json::from_value(role("primary", 1)).unwrap());
+    let counts = |cluster: &Cluster| {
+        let found = cluster.0.own_primaries(&local);
+        (found.all.len(), found.replaced.len())
+    };
+
+    assert_eq!(counts(&cluster), (0, 0));
+    cluster.run(&key("db", 2), 2, role("follower", 0));
+    assert_eq!(counts(&cluster), (1, 0));
+    cluster.run(&key("db", 2), 2, role("primary", 2));
+    assert_eq!(counts(&cluster), (1, 1));
+}
