@@ -6,6 +6,7 @@ mod apply;
 mod dashboard;
 mod distance;
 mod failover;
+mod growth;
 mod headlines;
 mod hosts;
 mod http;
@@ -47,6 +48,7 @@ const NAMES: &[&str] = &[
     "workers",
     "idle-cluster",
     "apply",
+    "growth",
     "dashboard",
     "raft",
 ];
@@ -73,7 +75,8 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
             run(program("bench-workers").arg(binary()?).args(rest))
         }
         "idle-cluster" => idle_cluster::idle_cluster(&rig()?),
-        "apply" => apply::apply(&rig()?),
+        "apply" => prepare().and_then(|()| apply::apply()),
+        "growth" => prepare().and_then(|()| growth::growth()),
         "dashboard" => {
             prepare()?;
             dashboard::dashboard()
@@ -120,4 +123,10 @@ fn binary() -> Result<PathBuf> {
         Some(path) => Ok(path.into()),
         None => Ok(target()?.join("staging/smr")),
     }
+}
+
+/// Returns the binary under test, and the earlier one that `SMR_BIN_BEFORE` names, each with its name in tables.
+fn binaries() -> Result<Vec<(&'static str, PathBuf)>> {
+    let before = env::var_os("SMR_BIN_BEFORE").map(|path| ("before", path.into()));
+    Ok([("smr", binary()?)].into_iter().chain(before).collect())
 }
