@@ -40,7 +40,8 @@ impl Client {
 
     /// Lists objects.
     pub async fn objects(&self, query: &ObjectQuery) -> Result<ObjectList, Error> {
-        self.call(&endpoints::LIST_OBJECTS, [], query, ()).await
+        let query = ObjectQuery { group: self.group_or(query.group.as_ref()), ..query.clone() };
+        self.call(&endpoints::LIST_OBJECTS, [], &query, ()).await
     }
 
     /// Returns an object, including confidential values if `reveal` is set and the role allows it.
@@ -72,7 +73,8 @@ impl Client {
 
     /// Lists replica statuses.
     pub async fn replicas(&self, query: &ReplicaQuery) -> Result<ReplicaList, Error> {
-        self.call(&endpoints::LIST_REPLICAS, [], query, ()).await
+        let query = ReplicaQuery { group: self.group_or(query.group.as_ref()), ..query.clone() };
+        self.call(&endpoints::LIST_REPLICAS, [], &query, ()).await
     }
 
     /// Returns the details of a replica, given its generated name.
@@ -131,7 +133,11 @@ impl Client {
 
     /// Lists past events.
     pub async fn events(&self, query: &EventQuery) -> Result<EventList, Error> {
-        let query = EventQuery { follow: false, ..query.clone() };
+        let query = EventQuery {
+            follow: false,
+            group: self.group_or(query.group.as_ref()),
+            ..query.clone()
+        };
         self.call(&endpoints::LIST_EVENTS, [], &query, ()).await
     }
 
@@ -151,7 +157,8 @@ impl Client {
         &self,
         query: &WatchQuery,
     ) -> Result<BoxStream<'static, Result<StreamItem, Error>>, Error> {
-        let request = self.request(&endpoints::WATCH, [], query, ());
+        let query = WatchQuery { group: self.group_or(query.group.as_ref()), ..query.clone() };
+        let request = self.request(&endpoints::WATCH, [], &query, ());
         Ok(items(self.chunks(request, true).await?, routes::WATCH).boxed())
     }
 

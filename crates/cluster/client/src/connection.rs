@@ -49,6 +49,8 @@ pub struct Client {
     options: Options,
     /// Whether reads are served from the node's local copy.
     stale: bool,
+    /// The group that lists are restricted to.
+    group: Option<String>,
     /// Present if the node's version is checked, and set once that has passed.
     version_check: Option<Arc<OnceCell<()>>>,
     pub(crate) on_change: Option<ChangeHook>,
@@ -177,6 +179,7 @@ impl Client {
             endpoints,
             options,
             stale: false,
+            group: None,
             version_check: None,
             on_change: None,
         })
@@ -204,6 +207,7 @@ impl Client {
             endpoints,
             options,
             stale: false,
+            group: None,
             version_check: None,
             on_change: None,
         })
@@ -215,6 +219,22 @@ impl Client {
     #[must_use]
     pub fn with_stale_reads(&self, stale: bool) -> Self {
         Self { stale, ..self.clone() }
+    }
+
+    /// Returns a copy whose watches, and lists of objects, replicas, events, routes, volumes, projects and risks, cover
+    /// only this group, unless a query names another. A node of 0.6 may send more, so callers still filter.
+    #[must_use]
+    pub fn for_group(&self, group: Option<&str>) -> Self {
+        Self { group: group.map(str::to_owned), ..self.clone() }
+    }
+
+    /// Returns the group of a request whose query names `own`.
+    pub(crate) fn group_or(&self, own: Option<&String>) -> Option<String> {
+        own.or(self.group.as_ref()).cloned()
+    }
+
+    pub(crate) fn group_query(&self) -> smr_wire::GroupQuery {
+        smr_wire::GroupQuery { group: self.group.clone() }
     }
 
     /// Has `hook` called before each request that changes the cluster.

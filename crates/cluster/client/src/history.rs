@@ -35,7 +35,7 @@ impl Client {
 
     /// Lists what would not survive the loss of a node.
     pub async fn survival(&self) -> Result<smr_wire::SurvivalList, Error> {
-        self.call(&endpoints::LIST_SURVIVAL, [], &(), ()).await
+        self.call(&endpoints::LIST_SURVIVAL, [], &self.group_query(), ()).await
     }
 
     /// Lists what is wrong now.

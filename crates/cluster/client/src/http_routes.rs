@@ -7,7 +7,7 @@ use crate::{Client, Error};
 impl Client {
     /// Lists HTTP routes with their ready replicas and certificates.
     pub async fn routes(&self) -> Result<RouteList, Error> {
-        self.call(&endpoints::LIST_ROUTES, [], &(), ()).await
+        self.call(&endpoints::LIST_ROUTES, [], &self.group_query(), ()).await
     }
 
     /// Requests a new certificate for the host of a route.

@@ -252,16 +252,12 @@ pub(crate) fn local_time(time: Timestamp) -> String {
 pub(crate) fn subject(object: &ObjectKey) -> String {
     match object.kind {
         Kind::Containers => format!("{}/{}", object.group, object.name),
-        _ if is_of_cluster(object) => format!("{}/{}", object.group, object.name),
+        _ if object.is_of_cluster() => format!("{}/{}", object.group, object.name),
         _ => object.short(),
     }
 }
 
 /// Returns whether an event's subject is a node or the cluster itself.
-pub(crate) fn is_of_cluster(object: &ObjectKey) -> bool {
-    object.kind == Kind::Custom && matches!(&*object.group, "node" | "cluster")
-}
-
 fn describe(Event { time, kind, object, message, node, .. }: &Event) -> String {
     let details = if message.is_empty() { &format!("on {node}") } else { message };
     format!(

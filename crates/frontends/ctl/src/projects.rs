@@ -33,6 +33,10 @@ impl Projects {
         Ok(Self(all))
     }
 
+    pub(crate) fn has_compose_project(&self, word: &str) -> bool {
+        self.0.values().any(|project| crate::selection::is_named(project, word))
+    }
+
     pub(crate) fn containing<'a>(&'a self, group: &'a str, name: &str) -> &'a str {
         self.0.get(name).filter(|_| group == GROUP).map_or(group, String::as_str)
     }

@@ -78,6 +78,10 @@ pub(crate) async fn with_replicas<T>(
     let mut selected = select(settings, &replicas, resource)?;
     if selected.is_empty() {
         selected = crate::projects::select(&client, &replicas, resource).await?;
+        // The request cannot go to a whole project, and its main service often has the same name.
+        if selected.iter().any(|key| key.name == name) {
+            selected.retain(|key| key.name == name);
+        }
     }
 
     match selected.as_slice() {
@@ -137,8 +141,9 @@ fn ambiguous(
     replicas: &[ReplicaKey],
 ) -> Result<Error, Error> {
     let (group, name) = replica_name(settings, resource)?;
+    let is_word = resource.is_kind_implied && resource.group.is_none();
     Ok(Error::SeveralReplicas {
-        resource: format!("{}/{group}/{name}", resource.kind),
+        resource: if is_word { name } else { format!("{}/{group}/{name}", resource.kind) },
         replicas: replicas.iter().map(ToString::to_string).collect(),
     })
 }

@@ -11,7 +11,7 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{ProblemSubject, vocabulary};
+use smr_model::{ProblemSubject, project_group, vocabulary};
 use smr_wire::{
     ApiError, AppliedRelease, Code, EventQuery, ObjectQuery, PastUsageQuery, ReplicaQuery,
 };
@@ -30,9 +30,9 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
     let (client, now) = (settings.client()?, Timestamp::now());
     let project = args.project.as_deref().or(settings.only_group.as_deref());
     let since = args.since.seconds(now);
-    let facts = match read(&client.with_stale_reads(false), since, project).await {
+    let facts = match read_for(&client.with_stale_reads(false), since, project).await {
         Err(Error::Client(error)) if is_leaderless(&error) => {
-            let local = read(&client.with_stale_reads(true), since, project).await?;
+            let local = read_for(&client.with_stale_reads(true), since, project).await?;
             Facts { lacks_quorum: true, ..local }
         }
         facts => facts?,
@@ -71,6 +71,22 @@ pub async fn run(settings: &Settings, args: &OverviewArgs) -> Outcome {
         Output::Wide => print(settings.printer, &report, project, usize::MAX)?,
     }
     Ok(if report.problems.is_empty() { DONE } else { exit::REFUSED })
+}
+
+/// Reads only the group that the argument begins with, unless it turns out to mean something else, such as a replica
+/// or a project of `docker compose`.
+async fn read_for(client: &Client, since: i64, project: Option<&str>) -> Result<Facts, Error> {
+    if let Some(word) = project.and_then(|it| it.split('/').next()) {
+        let group = project_group(word);
+        let facts = read(&client.for_group(Some(&group)), since, project).await?;
+        if !facts.replicas.is_empty()
+            && word != "containers"
+            && !facts.projects.has_compose_project(word)
+        {
+            return Ok(facts);
+        }
+    }
+    read(client, since, project).await
 }
 
 async fn read(client: &Client, since: i64, project: Option<&str>) -> Result<Facts, Error> {

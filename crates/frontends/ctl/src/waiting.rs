@@ -44,6 +44,16 @@ pub(crate) fn with_total_timeout(err: Error, total: Duration) -> Error {
     }
 }
 
+/// Returns a client that reads only what concerns these groups, if they are all the same.
+pub(crate) fn narrowed<'a>(
+    client: &Client,
+    groups: impl IntoIterator<Item = &'a String>,
+) -> Client {
+    let mut groups = groups.into_iter();
+    let only = groups.next().filter(|first| groups.all(|it| it == *first));
+    client.for_group(only.map(String::as_str))
+}
+
 /// Delay before reconnecting.
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Poll interval for checking whether a node is drained.
@@ -85,7 +95,8 @@ pub(super) async fn each(
         seen.values().filter(|status| check(status) == result).map(line).collect()
     };
     let outcome = tokio::time::timeout(timeout, async {
-        let mut watch = Watch::new(client, settings.printer);
+        let client = narrowed(client, replicas.iter().map(|it| &it.group));
+        let mut watch = Watch::new(&client, settings.printer);
         let mut is_synced = false;
         while !is_synced || !lines(&seen, Check::Waiting).is_empty() {
             match watch.next().await? {

@@ -39,6 +39,11 @@ impl ObjectKey {
         Self { prefix: DEFAULT_PREFIX.to_owned(), kind, group: group.into(), name: name.into() }
     }
 
+    /// Returns whether it stands for a node or the cluster, as the subject of an event.
+    pub fn is_of_cluster(&self) -> bool {
+        self.kind == Kind::Custom && matches!(&*self.group, "node" | "cluster")
+    }
+
     /// Returns the short form that users type, `kind/group/name`.
     pub fn short(&self) -> String {
         format!("{}/{}/{}", self.kind, self.group, self.name)

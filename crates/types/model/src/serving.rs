@@ -98,7 +98,9 @@ impl ReplicaStatus {
             return Serving::Impaired { reason };
         }
 
-        let failed_attempt = self.state.is_failed_attempt().then(|| self.state_reason());
+        let has_failed =
+            self.state.is_failed_attempt() || self.state == ReplicaState::DaemonFailure;
+        let failed_attempt = has_failed.then(|| self.state_reason());
         match failed_attempt.or(crashing) {
             Some(reason) => Serving::Retrying { reason },
             None if self.has_proven_itself() => Serving::Yes,
@@ -232,6 +234,19 @@ mod tests {
         assert_eq!(status.serving_state_expiry(START), Some(recovered_at));
         assert_eq!(status.serving_state(recovered_at), Serving::Yes);
         assert_eq!(status.serving_state_expiry(recovered_at), None);
+    }
+
+    #[test]
+    fn a_start_that_the_engine_refuses_has_its_reason() {
+        let reason = Reason::new(ReasonCode::EngineFailed, "not a shared mount");
+        let status = ReplicaStatus {
+            state: ReplicaState::DaemonFailure,
+            reason: Some(reason.clone()),
+            ready: false,
+            ..running()
+        };
+
+        assert_eq!(status.serving_state(START), Serving::Retrying { reason });
     }
 
     #[test]

@@ -174,7 +174,7 @@ endpoints! {
     /// List what would not survive the loss of a node, by project.
     LIST_SURVIVAL: Get "/api/v1/survival",
         access: Viewer, stale: true, timeout: true,
-        query: (), body: (), response: Json<crate::SurvivalList>;
+        query: GroupQuery, body: (), response: Json<crate::SurvivalList>;
 
     /// List the images replicas use.
     LIST_IMAGES: Get "/api/v1/images",
@@ -387,7 +387,7 @@ endpoints! {
     /// List HTTP routes with their ready replicas and certificates.
     LIST_ROUTES: Get "/api/v1/routes",
         access: Viewer, stale: true, timeout: true,
-        query: (), body: (), response: Json<RouteList>;
+        query: GroupQuery, body: (), response: Json<RouteList>;
 
     /// Get a new certificate for the host of a route now, or retry a failed order.
     RENEW_ROUTE: Post "/api/v1/routes/{host}/renew",
@@ -469,7 +469,7 @@ endpoints! {
     /// List the Compose projects, each with its newest release.
     LIST_PROJECTS: Get "/api/v1/projects",
         access: Viewer, stale: true, timeout: true,
-        query: (), body: (), response: Json<ProjectList>;
+        query: GroupQuery, body: (), response: Json<ProjectList>;
 
     /// Get the objects and the last releases of a Compose project.
     GET_PROJECT: Get "/api/v1/projects/{name}",
@@ -529,7 +529,7 @@ endpoints! {
     /// List the volumes that hold replica data, and their nodes.
     LIST_VOLUMES: Get "/api/v1/volumes",
         access: Viewer, stale: true, timeout: true,
-        query: (), body: (), response: Json<VolumeList>;
+        query: GroupQuery, body: (), response: Json<VolumeList>;
 
     /// Set which node holds a volume's data.
     PLACE_VOLUME: Post "/api/v1/volumes",

@@ -114,8 +114,8 @@ pub use releases::{
     ProjectView, ServiceVerdict, UnreachableReplica, VerdictList, VerdictRequest,
 };
 pub use replicas::{
-    FilesQuery, Image, ImageList, LogQuery, PortQuery, ReplicaDetail, ReplicaList, ReplicaQuery,
-    RestartQuery, RestartResponse, StopQuery, StopResponse,
+    FilesQuery, GroupQuery, Image, ImageList, LogQuery, PortQuery, ReplicaDetail, ReplicaList,
+    ReplicaQuery, RestartQuery, RestartResponse, StopQuery, StopResponse,
 };
 pub use rollout::{
     HistoryEntry, PurgeResponse, ReleaseOutcome, RollbackRequest, RollbackResponse, RollbackResult,

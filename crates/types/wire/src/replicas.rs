@@ -9,6 +9,22 @@ use smr_model::{Event, ImageState, ReplicaKey, ReplicaStatus};
 
 use crate::Warning;
 
+/// Restricts a list to one group.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct GroupQuery {
+    /// Only this group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+}
+
+impl GroupQuery {
+    /// Returns whether the list includes a group.
+    pub fn includes(&self, group: &str) -> bool {
+        self.group.as_ref().is_none_or(|it| it == group)
+    }
+}
+
 /// Which replicas to list.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

@@ -22,6 +22,9 @@ pub struct EventQuery {
     /// Only events of this object or replica: `kind/group/name`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resource: Option<String>,
+    /// Only events of this group, of nodes and of the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
     /// Only events after this Unix time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<i64>,

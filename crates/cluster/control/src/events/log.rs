@@ -28,6 +28,7 @@ impl EventRing {
 #[derive(Debug, Clone)]
 pub(crate) struct Filter {
     resource: Option<Resource>,
+    group: Option<String>,
     since: Option<i64>,
     is_brief: bool,
 }
@@ -109,9 +110,9 @@ pub(crate) fn decode(kv: &KeyValue) -> Vec<Event> {
 
 impl Filter {
     pub(crate) fn parse(query: &EventQuery) -> Result<Self, Error> {
-        let (since, is_brief) = (query.since, query.brief);
+        let (group, since, is_brief) = (query.group.clone(), query.since, query.brief);
         let Some(text) = query.resource.as_deref().filter(|text| !text.is_empty()) else {
-            return Ok(Self { resource: None, since, is_brief });
+            return Ok(Self { resource: None, group, since, is_brief });
         };
         let invalid = || Error::Parameter {
             name: "resource",
@@ -120,18 +121,25 @@ impl Filter {
         };
         let mut parts = text.split('/');
         let kind = parts.next().unwrap_or_default().parse().map_err(|_| invalid())?;
-        let group = parts.next().map(str::to_owned);
-        let name = parts.next().map(str::to_owned);
+        let resource = Resource {
+            kind,
+            group: parts.next().map(str::to_owned),
+            name: parts.next().map(str::to_owned),
+        };
         let empty = |part: &Option<String>| part.as_deref() == Some("");
-        if parts.next().is_some() || empty(&group) || empty(&name) {
+        if parts.next().is_some() || empty(&resource.group) || empty(&resource.name) {
             return Err(invalid());
         }
-        Ok(Self { resource: Some(Resource { kind, group, name }), since, is_brief })
+        Ok(Self { resource: Some(resource), group, since, is_brief })
     }
 
     pub(crate) fn matches(&self, event: &Event) -> bool {
         self.since.is_none_or(|it| event.time.as_second() >= it)
             && !(self.is_brief && event.is_routine())
+            && self
+                .group
+                .as_ref()
+                .is_none_or(|it| *it == event.object.group || event.object.is_of_cluster())
             && self.resource.as_ref().is_none_or(|resource| resource.matches(&event.object))
     }
 }

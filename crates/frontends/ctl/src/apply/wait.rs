@@ -67,6 +67,9 @@ async fn until_served(
     let applied: Vec<&ObjectKey> = response.results.iter().map(|result| &result.key).collect();
     let written = || all().filter(|it| it.action != ApplyAction::Unchanged).map(|it| &it.key);
 
+    // What a repository deploys can be in any group.
+    let (cluster, client) = (client, &waiting::narrowed(client, all().map(|it| &it.key.group)));
+
     inventory::wait_until_created(settings, client, applied.iter().copied(), remaining()).await?;
 
     // New objects have no rollout.
@@ -83,7 +86,7 @@ async fn until_served(
     waiting::ready(settings, client, wait, &existing, remaining()).await?;
 
     for key in applied.iter().filter(|key| key.kind == Kind::Gitops) {
-        gitops::wait_until_deployed(settings, client, key, monitor, remaining()).await?;
+        gitops::wait_until_deployed(settings, cluster, key, monitor, remaining()).await?;
     }
 
     let stored = crate::volume::files::generations_of(response);

@@ -27,8 +27,11 @@ pub(crate) async fn ship(
     client: &Client,
     plans: Vec<BuildPlan>,
 ) -> Result<Vec<BuiltImage>, Error> {
-    let all_replicas = ReplicaQuery::default();
-    let (nodes, replicas) = tokio::try_join!(client.nodes(), client.replicas(&all_replicas))?;
+    let (own, all) = (
+        crate::waiting::narrowed(client, plans.iter().map(|it| &it.group)),
+        ReplicaQuery::default(),
+    );
+    let (nodes, replicas) = tokio::try_join!(client.nodes(), own.replicas(&all))?;
     let (nodes, replicas) = (nodes.items, replicas.items);
 
     let run = format!("{}-{}", std::process::id(), jiff::Timestamp::now().as_nanosecond());

@@ -15,7 +15,7 @@ use smr_wire::{
 
 use super::recovery::way_back;
 use crate::{
-    events::{is_of_cluster, local_time, subject},
+    events::{local_time, subject},
     projects::Projects,
     routes::url,
     selection::Selection,
@@ -334,7 +334,7 @@ impl View<'_> {
             // `backoff` and `failed` repeat the `dead` before them. A replica is `deleted` without a message when it moves.
             let is_trouble = event.is_trouble() && !matches!(&**kind, "backoff" | "failed");
             if !(is_trouble || (CHANGES.contains(&&**kind) && !message.is_empty()))
-                || !(is_of_cluster(object) || self.includes(&object.group, &object.name))
+                || !(object.is_of_cluster() || self.includes(&object.group, &object.name))
             {
                 continue;
             }

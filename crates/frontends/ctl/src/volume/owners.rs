@@ -58,9 +58,8 @@ pub(super) async fn of_argument(
         return Ok(None);
     }
 
-    let client = settings.client()?;
-    let mut replicas = client.replicas(&ReplicaQuery::default()).await?.items;
-    replicas.retain(|it| it.key.group == group);
+    let client = settings.client()?.for_group(Some(&group));
+    let replicas = client.replicas(&ReplicaQuery::default()).await?.items;
     if replicas.iter().all(|it| it.key == replicas[0].key) {
         return Ok(None);
     }
@@ -109,6 +108,7 @@ fn owners(objects: &[Object], volumes: &[VolumeView], replicas: &[ReplicaStatus]
 
 /// Says after a release what could lose the project's data. The release is done, so a failure is ignored.
 pub(crate) async fn print_risks(settings: &Settings, client: &Client, group: &str) {
+    let client = &client.for_group(Some(group));
     let replicas = client.replicas(&ReplicaQuery::default()).await.map(|it| it.items);
     let owners = read(client, group, &replicas.unwrap_or_default()).await.unwrap_or_default();
     for line in risks(group, &owners) {
@@ -128,7 +128,12 @@ fn risks(group: &str, owners: &[Owner]) -> Vec<String> {
     let has_backup = services.iter().any(|it| !it.spec["backup"].is_null());
     let nodes = nodes_of(&services).join(" and ");
     if !has_backup && !nodes.is_empty() {
-        lines.push(format!("{group} keeps its data on {nodes}, without a backup; add `x-backup`"));
+        let has_only_directories =
+            services.iter().flat_map(|it| &it.volumes).all(|it| it.origin == "bind");
+        let other = if has_only_directories { ", or `:ro` where it only reads" } else { "" };
+        lines.push(format!(
+            "{group} keeps its data on {nodes}, without a backup; add `x-backup`{other}"
+        ));
     }
 
     let mut copied = services;
@@ -183,6 +188,9 @@ pub(crate) mod tests {
             ["shop keeps its data on n2, without a backup; add `x-backup`"]
         );
         assert_eq!(risks("shop", &[]), Vec::<String>::new());
+        let [mut directory] = bare;
+        directory.volumes[0].origin = "bind".to_owned();
+        assert!(risks("shop", &[directory])[0].ends_with("`:ro` where it only reads"));
 
         let spec =
             |image: &str| json!({"image": image, "backup": {}, "standby": {"together": true}});

@@ -60,6 +60,7 @@ pub(crate) async fn ready(
     if wait.is_empty() {
         return Ok(());
     }
+    let client = &super::narrowed(client, wait.wanted.keys().map(|it| &it.group));
     let printer = settings.printer;
     let started = Timestamp::now();
     let deadline = tokio::time::sleep(limit).deadline();

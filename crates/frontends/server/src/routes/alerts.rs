@@ -51,8 +51,11 @@ pub(super) async fn problems(
 
 pub(super) async fn survival(
     ReadControl(control): ReadControl,
+    Query(query): Query<smr_wire::GroupQuery>,
 ) -> Result<Json<smr_wire::SurvivalList>, Failure> {
-    Ok(Json(control.replicas().survival().await?))
+    let mut list = control.replicas().survival().await?;
+    list.items.retain(|it| it.risks.iter().any(|risk| query.includes(&risk.service.group)));
+    Ok(Json(list))
 }
 
 pub(super) async fn put_receiver(

@@ -3,12 +3,12 @@
 use axum::extract::State;
 use jiff::Timestamp;
 use serde::Deserialize;
-use smr_wire::{AcmeSettings, AcmeSettingsPatch, RouteList, RouteRenewal, WebRoot};
+use smr_wire::{AcmeSettings, AcmeSettingsPatch, GroupQuery, RouteList, RouteRenewal, WebRoot};
 
 use crate::{
     api::Api,
     caller::Caller,
-    extract::{Json, Path, ReadControl},
+    extract::{Json, Path, Query, ReadControl},
     respond::Failure,
 };
 
@@ -18,8 +18,13 @@ pub(super) struct HostPath {
     host: String,
 }
 
-pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<RouteList>, Failure> {
-    Ok(Json(smr_certificates::list_routes(&control, Timestamp::now()).await?))
+pub(super) async fn list(
+    ReadControl(control): ReadControl,
+    Query(query): Query<GroupQuery>,
+) -> Result<Json<RouteList>, Failure> {
+    let mut list = smr_certificates::list_routes(&control, Timestamp::now()).await?;
+    list.items.retain(|it| query.includes(&it.object.group));
+    Ok(Json(list))
 }
 
 pub(super) async fn renew(

@@ -169,8 +169,11 @@ pub(super) async fn verdicts(
 
 pub(super) async fn projects(
     ReadControl(control): ReadControl,
+    Query(query): Query<smr_wire::GroupQuery>,
 ) -> Result<Json<smr_wire::ProjectList>, Failure> {
-    Ok(Json(control.projects().project_list().await?))
+    let mut list = control.projects().project_list().await?;
+    list.items.retain(|it| query.includes(&it.group));
+    Ok(Json(list))
 }
 
 pub(super) async fn project(

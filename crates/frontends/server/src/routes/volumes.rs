@@ -3,8 +3,8 @@
 use axum::extract::State;
 use serde::Deserialize;
 use smr_wire::{
-    CopyRequest, CopyView, FileResolve, FileResolved, VolumeForget, VolumeForgotten, VolumeList,
-    VolumePlace, VolumePlaced,
+    CopyRequest, CopyView, FileResolve, FileResolved, GroupQuery, VolumeForget, VolumeForgotten,
+    VolumeList, VolumePlace, VolumePlaced,
 };
 
 use crate::{
@@ -28,8 +28,14 @@ pub(super) struct ServicePath {
     name: String,
 }
 
-pub(super) async fn list(ReadControl(control): ReadControl) -> Result<Json<VolumeList>, Failure> {
-    Ok(Json(control.data().volumes_with_backups().await?))
+pub(super) async fn list(
+    ReadControl(control): ReadControl,
+    Query(query): Query<GroupQuery>,
+) -> Result<Json<VolumeList>, Failure> {
+    let mut list = control.data().volumes_with_backups().await?;
+    list.items.retain(|it| query.includes(&it.group));
+    list.copies.retain(|it| query.includes(&it.group));
+    Ok(Json(list))
 }
 
 pub(super) async fn place(

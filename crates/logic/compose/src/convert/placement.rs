@@ -192,7 +192,7 @@ impl Converter<'_> {
         let has_rules =
             is_global || constraints.is_some() || preferences.is_some() || max_per_node.is_some();
         if self.colocation.is_pinned(name) && !has_rules {
-            let message = "runs on the node where the definitions are applied, because its directories are there";
+            let message = "runs on the node that has its directories";
             self.note(name, "volumes", &service.location, message, "");
             return;
         }

@@ -83,7 +83,7 @@ fn directories_are_bind_mounted_when_the_node_is_local() {
         definitions("chat", ConvertOptions { local: true, comments: false, is_standalone: false });
     assert!(text.contains("{type: bind, hostPath: data, mountPoint: /data}"), "{text}");
     assert!(!text.contains("placement:"), "{text}");
-    assert!(output.contains("because its directories are there"), "{output}");
+    assert!(output.contains("the node that has its directories"), "{output}");
 }
 
 #[test]
