@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use bollard::query_parameters::{
     ExportImageOptions, ImportImageOptionsBuilder, TagImageOptionsBuilder,
 };
-use futures_util::StreamExt;
+use futures_util::{StreamExt, future::OptionFuture};
 use serde_json::json;
 use smr_model::DiskSpace;
 
@@ -111,6 +111,14 @@ impl ImageStore for DockerEngine {
     async fn load_image(&self, archive: Archive<io::Error>) -> Result<String, Error> {
         let context = OperationContext::engine("load an image");
         let api = self.connection.api().await?;
+        // The next release builds on this image, and only a whole export would tell its paths.
+        let (archive, paths) = if self.keeps_blobs().await? {
+            let (archive, paths) = archive::with_layers(archive);
+            (archive, Some(paths))
+        } else {
+            (archive, None)
+        };
+
         let passed = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&passed);
         let counted = archive.inspect(move |_| {
@@ -147,9 +155,17 @@ impl ImageStore for DockerEngine {
         let found = self.image_content(&loaded).await?;
         let id =
             found.ok_or_else(|| context.other(format!("`{loaded}` not found after loading")))?.id;
-        let Some(why) = unpack_error else { return Ok(id) };
-        self.remove_image_unless_used(&Image { id, ..Image::default() }).await?;
-        Err(context.other(why.trim().to_owned()))
+        if let Some(why) = unpack_error {
+            self.remove_image_unless_used(&Image { id, ..Image::default() }).await?;
+            return Err(context.other(why.trim().to_owned()));
+        }
+
+        if let Some(paths) = OptionFuture::from(paths).await.flatten()
+            && paths.iter().all(|it| it.starts_with("blobs/"))
+        {
+            cache_put(&self.layer_cache.paths, &id, &paths);
+        }
+        Ok(id)
     }
 
     async fn tag_image(&self, id: &str, reference: &str) -> Result<(), Error> {

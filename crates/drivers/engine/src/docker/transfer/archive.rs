@@ -7,8 +7,8 @@ use std::{
 };
 
 use bytes::{Buf as _, Bytes};
-use flate2::{Compression, write::GzEncoder};
-use futures_util::{StreamExt, stream};
+use flate2::{Compression, read::MultiGzDecoder, write::GzEncoder};
+use futures_util::{FutureExt as _, StreamExt, stream};
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
@@ -20,6 +20,8 @@ const CHANNEL_CAPACITY: usize = 8;
 const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum size of the manifest in bytes.
 const MAX_MANIFEST_BYTES: u64 = 4 << 20;
+/// The most entries before the manifest. An image has at most 128 layers for each platform.
+const MAX_ENTRIES: usize = 10_000;
 
 /// Streams the archive without the named entries, in the format of gzip.
 pub(super) fn for_transfer(
@@ -67,39 +69,66 @@ fn copy(input: impl Read, output: impl Write, names: &BTreeSet<String>) -> io::R
 
 /// Returns the layer paths of the single image in an archive, or none if they cannot be determined.
 pub(super) async fn layers(archive: Archive<Error>) -> Vec<String> {
-    let chunks = StreamReader::from_archive(archive);
-    let read = tokio::task::spawn_blocking(move || manifest_layers(chunks));
-    match read.await {
-        Ok(Ok(layers)) => layers,
-        Ok(Err(error)) => {
-            tracing::debug!(%error, "cannot determine the layers in the image archive");
-            Vec::new()
-        }
-        Err(_) => Vec::new(),
-    }
+    let Some((layers, entries)) = read_manifest(StreamReader::from_archive(archive), false).await
+    else {
+        return Vec::new();
+    };
+
+    // The containerd store also names blobs that it has never downloaded.
+    let is_whole = layers.iter().all(|path| !path.starts_with("blobs/") || entries.contains(path));
+    if is_whole { layers } else { Vec::new() }
 }
 
-fn manifest_layers(input: impl Read) -> io::Result<Vec<String>> {
+/// Passes on an archive that [`for_transfer`] has made, and reads its layer paths on the way.
+pub(super) fn with_layers(
+    archive: Archive<io::Error>,
+) -> (Archive<io::Error>, impl Future<Output = Option<Vec<String>>>) {
+    let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
+    // A client has written it, and an extended header of any size would be read into memory.
+    let manifest =
+        read_manifest(MultiGzDecoder::new(StreamReader { receiver, chunk: Bytes::new() }), true);
+
+    let passed = archive.then(move |chunk| {
+        let sender = sender.clone();
+        async move {
+            // The reader ends at the manifest, or at what it cannot read.
+            let _ = sender.send(Ok(chunk.as_ref().cloned().unwrap_or_default())).await;
+            chunk
+        }
+    });
+    (passed.boxed(), manifest.map(|it| Some(it?.0)))
+}
+
+/// Starts to read an archive. Returns the layer paths in its manifest, and the entries before that.
+fn read_manifest(
+    input: impl Read + Send + 'static,
+    skips_extensions: bool,
+) -> impl Future<Output = Option<(Vec<String>, BTreeSet<String>)>> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Image {
         #[serde(default)]
         layers: Vec<String>,
     }
-    let mut paths = BTreeSet::new();
-    for entry in tar::Archive::new(input).entries()? {
-        let entry = entry?;
-        paths.insert(entry.path()?.to_string_lossy().into_owned());
-        if entry.path()?.as_os_str() == "manifest.json" {
-            let mut images: Vec<Image> = serde_json::from_reader(entry.take(MAX_MANIFEST_BYTES))?;
-            // The containerd store also names blobs that it has never downloaded.
-            let is_whole = |it: &Image| {
-                it.layers.iter().all(|path| !path.starts_with("blobs/") || paths.contains(path))
-            };
-            return Ok(images.pop().filter(is_whole).map(|image| image.layers).unwrap_or_default());
+
+    let read = move || -> io::Result<_> {
+        let mut entries = BTreeSet::new();
+        for entry in tar::Archive::new(input).entries()?.raw(skips_extensions).take(MAX_ENTRIES) {
+            let entry = entry?;
+            let path = entry.path()?.to_string_lossy().into_owned();
+            if path == "manifest.json" {
+                let mut images: Vec<Image> =
+                    serde_json::from_reader(entry.take(MAX_MANIFEST_BYTES))?;
+                return Ok(images.pop().map(|image| (image.layers, entries)));
+            }
+            entries.insert(path);
         }
-    }
-    Ok(Vec::new())
+        Ok(None)
+    };
+    tokio::task::spawn_blocking(read).map(|read| {
+        let log = |error: &io::Error| tracing::debug!(%error, "cannot determine the layers in the image archive");
+        read.ok()?.inspect_err(log).ok()?
+    })
 }
 
 /// A blocking reader over an async stream.
@@ -196,13 +225,15 @@ mod tests {
         assert_eq!(found, ["a/layer.tar", "b/layer.tar"]);
         let fail = |why| Error::Other { operation: "save".into(), source: String::into(why) };
         let chunks = for_transfer(archive(), [found[0].clone()].into(), fail);
+        let (chunks, received) = with_layers(chunks.map(|chunk| Ok(chunk.unwrap())).boxed());
         let chunks: Vec<Bytes> = chunks.map(|chunk| chunk.unwrap()).collect().await;
         assert_eq!(unpacked(&chunks.concat()), packed(&files[1..]));
+        assert_eq!(received.await, Some(found));
     }
 
     fn unpacked(gzip: &[u8]) -> Vec<u8> {
         let mut bytes = Vec::new();
-        flate2::read::MultiGzDecoder::new(gzip).read_to_end(&mut bytes).unwrap();
+        MultiGzDecoder::new(gzip).read_to_end(&mut bytes).unwrap();
         bytes
     }
 
