@@ -24,10 +24,15 @@ impl ImageDigestCache {
     }
 
     /// Returns an image's digests, fetching them if they are not cached.
-    pub(crate) async fn fetch(&self, engine: &dyn ContainerEngine, id: &str) -> Vec<String> {
+    async fn fetch(&self, engine: &dyn ContainerEngine, id: &str) -> Vec<String> {
         if let Some(known) = self.digests(id) {
             return known;
         }
+        self.refresh(engine, id).await
+    }
+
+    /// Fetches an image's digests anew. It gains one with each repository that it is pulled from.
+    pub(crate) async fn refresh(&self, engine: &dyn ContainerEngine, id: &str) -> Vec<String> {
         // On failure, the next call retries.
         let Ok(image) = engine.image(id).await else { return Vec::new() };
 

@@ -153,6 +153,10 @@ async fn history(settings: &Settings, client: &Client, job: &JobKey, output: Out
                 ]);
             }
             printer.table(&table)?;
+            // The end of a reason says what to do.
+            for line in table.truncated("REASON") {
+                printer.note(format_args!("run {line}"));
+            }
         }
     }
     settings.note_stale(client, None);

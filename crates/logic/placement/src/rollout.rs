@@ -198,6 +198,7 @@ pub(crate) fn rollout(now: Timestamp, input: &RolloutInput<'_>) -> RolloutStep {
     let mut pass = RolloutPass { now, input, record, step };
     pass.adopt_equivalent();
     pass.undo_failed_succession();
+    pass.resume_recovered_rollback();
     let is_held = pass.await_jobs();
     if !is_held
         && !matches!(
@@ -425,6 +426,27 @@ impl RolloutPass<'_> {
             format!("{} of {} replicas failed", self.record.failed.len(), self.input.replicas.len())
         });
         self.fail(action, message);
+    }
+
+    /// The earlier release often fails on migrated data until that is restored. Its rollback then goes on.
+    fn resume_recovered_rollback(&mut self) {
+        if !self.input.is_rollback || !self.record.has_failed() {
+            return;
+        }
+        let ready_since = |index: &u32| {
+            let status =
+                self.input.status(self.input.replicas.get(index)?, self.input.generation)?;
+            status.ready.then_some(status.since)
+        };
+        let times: Option<Vec<Timestamp>> = self.record.failed.iter().map(ready_since).collect();
+        let Some(latest) = times.into_iter().flatten().max() else { return };
+
+        let proven = after(latest, self.input.policy.monitor_time());
+        if self.now < proven {
+            return self.wake(Some(proven));
+        }
+        self.record.failed.clear();
+        self.enter(RolloutState::Updating, String::new());
     }
 
     fn can_roll_back(&self) -> bool {

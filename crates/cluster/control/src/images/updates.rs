@@ -196,6 +196,9 @@ impl<'a> ImagesHandle<'a> {
     }
 
     /// Returns a service that has not become ready, among the users of the image and those that a release holds back.
+    ///
+    /// A failed release of a service with data counts too: the backup would have what that has left, and the restore
+    /// that undoes it would take back this update's data as well.
     fn unsettled<'s>(
         self,
         services: &'s Services,
@@ -204,14 +207,15 @@ impl<'a> ImagesHandle<'a> {
         for service in services.all.iter().filter(|it| !it.user.is_step) {
             let name = &service.user.name;
             let is_held = services.release.as_ref().is_some_and(|it| it.gates.contains_key(name));
-            if !is_held && users.iter().all(|it| it.name != *name) {
-                continue;
-            }
+            let is_affected = is_held || users.iter().any(|it| it.name == *name);
 
             // One that has been ready may be stopped for a backup, or need the update because it crashes.
             let verdict =
                 self.control.planner().generation_status(&service.object)?.unwrap_or_default();
-            if verdict.status.state != ReleaseState::Ready
+            let has_failed_on_data =
+                service.user.has_data && verdict.status.state == ReleaseState::Failed;
+            if (is_affected || has_failed_on_data)
+                && verdict.status.state != ReleaseState::Ready
                 && verdict.last_ready < service.user.generation
             {
                 return Ok(Some((name, verdict.status.state)));

@@ -412,7 +412,7 @@ impl ImageSource {
 
     /// Describes the local image with this id, which `tag` means or meant.
     async fn describe(&self, tag: &str, id: &str, arch: &str) -> RecordedImage {
-        let digests = self.digests.fetch(&*self.engine, id).await;
+        let digests = self.digests.refresh(&*self.engine, id).await;
         RecordedImage {
             arch: arch.to_owned(),
             digest: repository_digest(tag, &digests).unwrap_or_default().to_owned(),

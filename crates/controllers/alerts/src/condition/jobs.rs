@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
-use smr_model::{DataJob, JobRun, ProblemSubject, ServiceKey, Task};
+use smr_model::{DataJob, JobRun, ProblemSubject, ServiceKey, Task, UPDATE_JOB};
 use smr_wire::JobView;
 
 use super::{ClusterView, Condition, Evaluation};
@@ -26,8 +26,9 @@ impl ClusterView {
         for job in &self.jobs {
             let object = ProblemSubject::Job(job.key.clone());
             let last_backup = last_backups.get(&service_of(job)).copied().flatten();
-            let condition =
-                outdated_standby(job, now).or_else(|| run_condition(job, last_backup, now));
+            let of_run =
+                || run_condition(job, last_backup, now).filter(|it| !self.is_undone(job, it.since));
+            let condition = outdated_standby(job, now).or_else(of_run);
 
             // Something later than the failed run has proved that its cause is gone.
             if condition.is_none() && job.state.problem.is_some() {
@@ -37,6 +38,16 @@ impl ClusterView {
             let condition = condition.map(|it| it.of_service(service_of(job)));
             evaluation.conditions.extend(condition.map(|it| (object, it)));
         }
+    }
+
+    /// A failed update advises a restore. A second one would take back all writes since the first.
+    fn is_undone(&self, job: &JobView, failed: Timestamp) -> bool {
+        let is_later_restore = |it: &JobView| {
+            it.key.group == job.key.group
+                && it.key.job == DataJob::Restore.name()
+                && it.state.last_success > Some(failed)
+        };
+        job.key.job == UPDATE_JOB && self.jobs.iter().any(is_later_restore)
     }
 }
 

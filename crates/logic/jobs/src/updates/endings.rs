@@ -42,12 +42,12 @@ impl UpdateFacts<'_> {
         self.users.iter().filter(|user| user.released.is_some() && !user.is_step)
     }
 
-    /// Returns how commands name these services.
-    fn targets<'u>(&self, users: impl Iterator<Item = &'u ImageUser>) -> String {
-        if self.is_project {
-            return self.group.to_owned();
+    /// Returns how `rollout history` names the update's releases.
+    fn history(&self) -> String {
+        match self.users.first().filter(|_| !self.is_project) {
+            Some(own) => format!("smrctl rollout history {}/{}", self.group, own.name),
+            None => format!("smrctl rollout history {}", self.group),
         }
-        users.map(|user| format!("{}/{}", self.group, user.name)).collect::<Vec<_>>().join(" ")
     }
 
     pub(super) fn end(&self, state: JobRunState, message: &str) -> UpdateStep {
@@ -100,7 +100,7 @@ impl UpdateFacts<'_> {
             message = format!("{message}; the rollout of `{name}` waits for you");
             format!("smrctl rollout status {group}/{name}")
         } else {
-            format!("smrctl rollout history {}", self.targets(self.users.iter().take(1)))
+            self.history()
         };
         let mut ending = self.ending(Completed, &message);
         ending.check.news = Some(self.news("updated", message, help));
@@ -117,7 +117,9 @@ impl UpdateFacts<'_> {
         // The code returns first. Otherwise the new version would migrate the restored data again.
         let mut commands = Vec::new();
         if !is_rolled_back {
-            commands.push(format!("smrctl rollback {} --yes", self.targets(remaining())));
+            // By then, the project's last release may be that of other services.
+            let names: Vec<_> = remaining().map(|user| format!("{group}/{}", user.name)).collect();
+            commands.push(format!("smrctl rollback {} --yes", names.join(" ")));
         }
         if has_backup {
             commands.push(format!(
@@ -138,10 +140,7 @@ impl UpdateFacts<'_> {
             }
         };
         if commands.is_empty() {
-            commands.push(format!(
-                "smrctl rollout history {}",
-                self.targets(self.users.iter().take(1))
-            ));
+            commands.push(self.history());
         }
 
         // Receivers get only the start of a long reason, so the advice comes before the cause.

@@ -178,7 +178,7 @@ fn a_failure_names_the_way_back_and_rolls_back_only_without_data() {
     let restore = "smrctl volume restore wiki --snapshot B --yes --wait";
     for (has_data, running, help) in [
         (false, "first", restore.to_owned()),
-        (true, BAD, format!("smrctl rollback wiki --yes && {restore}")),
+        (true, BAD, format!("smrctl rollback wiki/web wiki/worker --yes && {restore}")),
     ] {
         let mut world = World::new(has_data);
         let ending = world.run_with(BAD);

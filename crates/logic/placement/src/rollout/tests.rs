@@ -13,6 +13,7 @@ const NONE: [u32; 0] = [];
 pub(super) struct Story {
     jobs: AwaitedJobs,
     is_unchecked: bool,
+    is_rollback: bool,
     pub(super) now: Timestamp,
     pub(super) generation: u64,
     pub(super) policy: UpdatePolicy,
@@ -58,6 +59,7 @@ impl Story {
             bad: BTreeSet::new(),
             jobs: AwaitedJobs::Done,
             is_unchecked: false,
+            is_rollback: false,
         }
     }
 
@@ -77,7 +79,7 @@ impl Story {
             generation: self.generation,
             policy: &self.policy,
             rollback_policy: self.rollback_policy.as_ref().unwrap_or(&self.policy),
-            is_rollback: false,
+            is_rollback: self.is_rollback,
             is_unchecked: self.is_unchecked,
             ready_within: Duration::from_secs(60),
             equivalent_generations: &self.same,
@@ -506,6 +508,23 @@ fn a_release_that_is_only_being_monitored_is_the_target_of_the_next_rollback() {
         story.bad.insert(3);
         story.run();
         assert_eq!(story.generations(), [target, target]);
+    }
+}
+
+#[test]
+fn only_a_rollback_goes_on_by_itself_once_its_failed_replica_works() {
+    for (is_rollback, state) in [(true, RolloutState::Completed), (false, RolloutState::Paused)] {
+        let mut it = Story { is_rollback, ..Story::new(2) };
+        it.bad.insert(2);
+        it.run();
+        it.bad.clear();
+        it.set(1, 2, ReplicaState::Running);
+        it.step();
+        assert_eq!(it.state(), Some(RolloutState::Paused), "it may crash again");
+
+        it.pass(60);
+        it.run();
+        assert_eq!(it.state(), Some(state));
     }
 }
 

@@ -61,6 +61,10 @@ impl Planner<'_> {
         if !self.replica.has_running_container() {
             let awaits_restore = matches!(access, Access::MustStop(Cause::IncompleteRestore(..)));
             // The data that it has failed on is being replaced, so it gets another attempt.
+            if awaits_restore || matches!(access, Access::MustStop(Cause::ProjectRestore)) {
+                let status = &mut self.replica.status;
+                (status.quick_deaths, status.restart_attempts) = (0, None);
+            }
             let is_retried = awaits_restore
                 && desired.kept.is_none()
                 && self.replica.status.state == ReplicaState::Failed;
