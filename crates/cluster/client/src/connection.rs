@@ -121,6 +121,16 @@ impl Client {
         Ok(Self { endpoints, ..Self::new(context, options)? }.with_version_check())
     }
 
+    /// Makes requests and streams fail once the node has been silent for this long. It is not for uploads, behind
+    /// which a ping can wait much longer.
+    #[must_use]
+    pub fn with_silence_limit(mut self, limit: Duration) -> Self {
+        if let Transport::Network { shared: Some(shared), .. } = &mut self.transport {
+            *shared = Arc::new(shared.with_silence_limit(limit));
+        }
+        self
+    }
+
     /// Creates a client for the control API at `url` (`https://host:port`).
     ///
     /// # Errors

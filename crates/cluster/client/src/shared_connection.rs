@@ -18,7 +18,7 @@ use futures_util::{
 };
 use http::{HeaderValue, Request, Response, header::USER_AGENT};
 use hyper::{body::Incoming, client::conn::http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use reqwest::Body;
 use rustls::ClientConfig;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -64,6 +64,8 @@ struct Link {
 pub(crate) struct SharedConnection {
     tls: Arc<ClientConfig>,
     connect_timeout: Duration,
+    /// After this time without an answer to its pings, a connection ends.
+    silence_limit: Option<Duration>,
     /// The latest connection, with the URL of its node.
     current: Mutex<Option<(String, Opening)>>,
 }
@@ -80,7 +82,12 @@ pub(crate) struct Turn<'a> {
 impl SharedConnection {
     pub(crate) fn new(mut tls: ClientConfig, connect_timeout: Duration) -> Self {
         tls.alpn_protocols = vec![b"h2".to_vec()];
-        Self { tls: Arc::new(tls), connect_timeout, current: Mutex::default() }
+        Self { tls: Arc::new(tls), connect_timeout, silence_limit: None, current: Mutex::default() }
+    }
+
+    pub(crate) fn with_silence_limit(&self, limit: Duration) -> Self {
+        let (tls, connect_timeout) = (Arc::clone(&self.tls), self.connect_timeout);
+        Self { tls, connect_timeout, silence_limit: Some(limit), current: Mutex::default() }
     }
 
     fn current(&self) -> MutexGuard<'_, Option<(String, Opening)>> {
@@ -108,7 +115,8 @@ impl SharedConnection {
             return opening.clone();
         }
 
-        let opened = open(url.to_owned(), Arc::clone(&self.tls), self.connect_timeout);
+        let opened =
+            open(url.to_owned(), Arc::clone(&self.tls), self.connect_timeout, self.silence_limit);
         let opening =
             opened.map(|it| it.map_err(|cause| SharedCause(Arc::new(cause)))).boxed().shared();
         *current = Some((url.to_owned(), opening.clone()));
@@ -116,7 +124,12 @@ impl SharedConnection {
     }
 }
 
-async fn open(url: String, tls: Arc<ClientConfig>, limit: Duration) -> Result<Link, Cause> {
+async fn open(
+    url: String,
+    tls: Arc<ClientConfig>,
+    limit: Duration,
+    silence_limit: Option<Duration>,
+) -> Result<Link, Cause> {
     let tls_error = Arc::<OnceLock<_>>::default();
     let stream =
         Observed { stream: dial(&url, tls, limit).await?, tls_error: Arc::clone(&tls_error) };
@@ -125,6 +138,13 @@ async fn open(url: String, tls: Arc<ClientConfig>, limit: Duration) -> Result<Li
     builder
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
+    if let Some(silence) = silence_limit {
+        builder
+            .timer(TokioTimer::new())
+            .keep_alive_interval(silence / 4)
+            .keep_alive_timeout(silence * 3 / 4);
+    }
+
     let handshake = builder.handshake(TokioIo::new(stream)).await;
     let (sender, connection) = handshake.map_err(|error| first_cause(&tls_error, error))?;
 

@@ -1,5 +1,6 @@
 //! Filters log lines by regular expression on the node, before they are sent.
 
+use anstream::adapter::strip_bytes;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use smr_engine::{Channel, Chunk, Error};
@@ -8,6 +9,8 @@ use smr_wire::{ApiError, Code, Parameter};
 
 /// Maximum buffered line length. Longer lines are matched in parts.
 const MAX_LINE_BYTES: usize = 1 << 20;
+
+const ESCAPE: u8 = 0x1b;
 
 /// A line filter with separate buffers for stdout and stderr.
 pub(crate) struct LogFilter {
@@ -79,7 +82,10 @@ impl LogFilter {
         {
             text = &text[end + 1..];
         }
+
+        // Users search for what they see, and a colour can end in the middle of that.
         self.regex.is_match(text)
+            || (text.contains(&ESCAPE) && self.regex.is_match(&strip_bytes(text).into_vec()[..]))
     }
 
     fn matching_lines(&self, lines: &[u8]) -> Bytes {
@@ -141,6 +147,12 @@ mod tests {
         ];
         let lines = found("500( times)?$", false, &pieces).await;
         assert_eq!(lines, ["GET /b 500\r\n", "!error: 500 times\n", "the end: 500"]);
+    }
+
+    #[tokio::test]
+    async fn a_line_is_also_matched_without_its_colours() {
+        let line = "\x1b[31mERROR\x1b[0m disk\n";
+        assert_eq!(found("^ERROR disk", false, &[(Channel::Stdout, line)]).await, [line]);
     }
 
     #[tokio::test]

@@ -70,7 +70,16 @@ impl Alerting {
         };
         view.read_certificates(&self.control, now).await?;
         view.read(&self.control, now).await?;
-        Ok(view.problems(stored.items, now))
+
+        // They come first, because one command ends most of the others.
+        let mut problems = Vec::new();
+        if view.has_absent_replicas() {
+            // One damaged record must not hide all other problems.
+            let volumes = self.control.data().volumes_with_backups().await.unwrap_or_default();
+            problems = view.stranded_projects(&volumes, now);
+        }
+        problems.extend(view.problems(stored.items, now));
+        Ok(problems)
     }
 
     /// Sends a test message to every receiver.

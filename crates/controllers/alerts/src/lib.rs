@@ -31,6 +31,7 @@ mod outcome;
 mod receivers;
 mod state;
 mod stored_receivers;
+mod stranded;
 mod troubles;
 mod unstored;
 mod webhook;

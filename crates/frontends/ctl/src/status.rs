@@ -1,6 +1,5 @@
 //! `smrctl status`: what is wrong, what has happened, and what runs.
 
-mod recovery;
 mod report;
 
 use jiff::Timestamp;
@@ -138,7 +137,6 @@ async fn read(client: &Client, since: i64, project: Option<&str>) -> Result<Fact
         nodes: nodes.items,
         routes: routes.items,
         volumes: volumes.items,
-        copies: volumes.copies,
         events: events.items,
         errors,
     })

@@ -16,13 +16,14 @@ const [NOTE, GAP, OUTAGE, CAUGHT_UP] = [2, 3, 4, 5];
 export const plain = (text) =>
   text.replace(/\u001b\[[0-9;?]*[ -/]*[@-~]|\u001b\][^\u0007\u001b]*(\u0007|\u001b\\)?|\u001b[@-Z\\-_]/g, "").replace(/[\u0000-\u0008\u000b-\u001f\u007f]/g, "");
 
-/** Compiles a search. Input that is not a valid regex is matched literally. @param {string} find */
+/** Compiles a search for a text, and for what it matches as a regex. @param {string} find */
 export function pattern(find) {
   if (!find) return null;
+  const literal = find.replace(/[.*+?^${}()|[\]\\]/g, "\\$&");
   try {
-    return new RegExp(find, "gi");
+    return new RegExp(`${literal}|${find}`, "gi");
   } catch {
-    return new RegExp(find.replace(/[.*+?^${}()|[\]\\]/g, "\\$&"), "gi");
+    return new RegExp(literal, "gi");
   }
 }
 
@@ -131,6 +132,11 @@ export class LogView {
   /** The number of matching lines. */
   get found() {
     return this.find ? this.lines.filter((line) => line.row?.classList.contains("found")).length : 0;
+  }
+
+  /** The number of lines that are no notes. */
+  get outputCount() {
+    return this.lines.filter((line) => line.origin < NOTE).length;
   }
 
   /** @param {Line} line */

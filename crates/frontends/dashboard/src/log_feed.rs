@@ -242,10 +242,10 @@ impl Outbox {
     }
 }
 
-/// Returns the regular expression of a case-insensitive search. Input that is not a usable one is
-/// matched literally.
+/// Returns the expression of a case-insensitive search for the text itself, and for what it matches if it is a
+/// regular expression.
 fn search_expression(text: &str) -> String {
-    let expression = format!("(?i){text}");
-    let is_usable = PatternBudget::default().regex(&expression).is_ok();
-    if is_usable { expression } else { format!("(?i){}", regex::escape(text)) }
+    let literal = format!("(?i){}", regex::escape(text));
+    let either = format!("{literal}|{text}");
+    if PatternBudget::default().regex(&either).is_ok() { either } else { literal }
 }

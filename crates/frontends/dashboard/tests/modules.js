@@ -92,6 +92,7 @@ test("log lines lose their terminal sequences and nothing else", () => {
   assert.equal(plain("\u001b[1;31mred\u001b[0m \u001b]0;title\u0007<b> tab\there"), "red <b> tab\there");
   assert.ok("an Error here".match(pattern("error|warn")));
   assert.ok("a(b".match(pattern("a(")), "what is no expression is a text");
+  assert.ok("see a.b[c]".match(pattern("a.b[c]")), "so is an expression");
 });
 
 const samples = (...values) => values.map((value, at) => ({ time: new Date(NOW + at * 5000).toISOString(), cpuMillis: value, memory: value * 1000 }));

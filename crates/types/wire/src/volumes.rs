@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::Warning;
 
 /// Response of `GET` [`crate::routes::VOLUMES`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeList {
     /// Keyspace revision of this response.
@@ -126,6 +126,16 @@ pub struct VolumeView {
     /// Whether its replica runs only on this node, and waits if the node is gone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub pins: bool,
+}
+
+impl VolumeView {
+    /// Returns whether its node is down, or has been removed.
+    pub fn is_unreachable(&self, nodes: &[crate::NodeView]) -> bool {
+        let node = nodes.iter().find(|it| it.status.id == self.node_id);
+        node.is_none_or(|it| {
+            it.health.as_ref().is_some_and(|it| it.state == smr_model::Health::Down)
+        })
+    }
 }
 
 /// Body of `POST` [`crate::routes::VOLUMES`].

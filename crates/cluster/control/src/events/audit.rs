@@ -13,25 +13,41 @@ const MAX_OBJECTS: usize = 20;
 const MAX_PATH_CHARS: usize = 256;
 
 tokio::task_local! {
-    static OBJECTS: Arc<Mutex<Vec<String>>>;
+    static NOTES: Arc<Mutex<Notes>>;
+}
+
+/// What the handler of a request has found out about it.
+#[derive(Default)]
+struct Notes {
+    objects: Vec<String>,
+    is_preview: bool,
+}
+
+fn with_notes(change: impl FnOnce(&mut Notes)) {
+    let _ =
+        NOTES.try_with(|notes| change(&mut notes.lock().unwrap_or_else(PoisonError::into_inner)));
 }
 
 /// Adds an object to the entry of the current request, if there is one.
 pub fn note(object: &ObjectKey) {
-    let _ = OBJECTS.try_with(|objects| {
-        let (mut objects, name) =
-            (objects.lock().unwrap_or_else(PoisonError::into_inner), object.to_string());
+    with_notes(|Notes { objects, .. }| {
+        let name = object.to_string();
         if objects.len() < MAX_OBJECTS && !objects.contains(&name) {
             objects.push(name);
         }
     });
 }
 
+/// Leaves out the current request if it is a dry run. The router cannot see that in a body.
+pub(crate) fn note_preview(is_preview: bool) {
+    with_notes(|notes| notes.is_preview = is_preview);
+}
+
 /// A request that is recorded when this is dropped, so a client cannot avoid that by disconnecting.
 pub struct Audited {
     history: Arc<dyn History>,
     entry: AuditEntry,
-    objects: Arc<Mutex<Vec<String>>>,
+    notes: Arc<Mutex<Notes>>,
 }
 
 impl Audited {
@@ -52,7 +68,7 @@ impl Audited {
             path: path.chars().take(MAX_PATH_CHARS).collect(),
             ..AuditEntry::default()
         };
-        Self { history: Arc::clone(history), entry, objects: Arc::default() }
+        Self { history: Arc::clone(history), entry, notes: Arc::default() }
     }
 
     /// Runs the request's handler.
@@ -60,7 +76,7 @@ impl Audited {
         mut self,
         handler: impl Future<Output = http::Response<B>>,
     ) -> http::Response<B> {
-        let response = OBJECTS.scope(Arc::clone(&self.objects), handler).await;
+        let response = NOTES.scope(Arc::clone(&self.notes), handler).await;
         self.entry.status = response.status().as_u16();
         response
     }
@@ -68,9 +84,11 @@ impl Audited {
 
 impl Drop for Audited {
     fn drop(&mut self) {
-        let objects =
-            std::mem::take(&mut *self.objects.lock().unwrap_or_else(PoisonError::into_inner));
-        self.history.record(AuditEntry { objects, ..std::mem::take(&mut self.entry) });
+        let Notes { objects, is_preview } =
+            std::mem::take(&mut *self.notes.lock().unwrap_or_else(PoisonError::into_inner));
+        if !is_preview {
+            self.history.record(AuditEntry { objects, ..std::mem::take(&mut self.entry) });
+        }
     }
 }
 

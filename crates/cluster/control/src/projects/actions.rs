@@ -17,6 +17,7 @@ impl ProjectsHandle<'_> {
         request: &ProjectActionRequest,
         actor: &Actor,
     ) -> Result<ProjectPlan, Error> {
+        crate::events::audit::note_preview(request.dry_run);
         self.control.strict_barrier().await?;
         let group = project_group(name);
         let state = self.state_digest(name, &group)?;

@@ -41,6 +41,7 @@ impl ReleasesHandle<'_> {
         request: &RollbackRequest,
         actor: &Actor,
     ) -> Result<RollbackResponse, Error> {
+        crate::events::audit::note_preview(request.dry_run);
         self.restore(RollbackScope::Requested(request), request.dry_run, actor).await
     }
 

@@ -1,12 +1,15 @@
 //! An adapter that gives the dashboard access to the user's contexts.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use smr_cli_runtime::settings::Settings;
 use smr_client::Client;
 use smr_dashboard::{ApiCluster, ClusterSession, Contexts, to_api_error};
 use smr_pki::ContextStore;
 use smr_wire::{ApiError, Code};
+
+/// How long pages may call themselves live while their node is gone.
+const SILENCE_LIMIT: Duration = Duration::from_secs(10);
 
 /// All of the user's contexts, with the selected one first.
 pub(super) struct UserContexts {
@@ -35,7 +38,7 @@ impl Contexts for UserContexts {
             .map_err(to_api_error)?;
         let user = credentials.identity();
         Ok(ClusterSession {
-            cluster: Arc::new(ApiCluster(client)),
+            cluster: Arc::new(ApiCluster(client.with_silence_limit(SILENCE_LIMIT))),
             api: context.api_url().to_owned(),
             user: user.name.clone(),
             role: user.role.as_str().to_owned(),

@@ -9,17 +9,15 @@ use smr_model::{
     ServiceKey, docker_names::GROUP,
 };
 use smr_wire::{
-    Alert, AppliedRelease, CopyView, NodeView, Object, PastUsage, ProjectSurvival, ReadyCount,
-    RouteView, Standing, Summary, SummaryInput, SummaryService, SurvivalRisk, VolumeView,
+    Alert, AppliedRelease, NodeView, Object, PastUsage, ProjectSurvival, ReadyCount, RouteView,
+    Standing, Summary, SummaryInput, SummaryService, SurvivalRisk, VolumeView,
 };
 
-use super::recovery::way_back;
 use crate::{
     events::{local_time, subject},
     projects::Projects,
     routes::url,
     selection::Selection,
-    volume::project_moves::is_unreachable,
 };
 
 /// The events, besides failures, that may explain one.
@@ -48,7 +46,6 @@ pub(super) struct Facts {
     pub(super) nodes: Vec<NodeView>,
     pub(super) routes: Vec<RouteView>,
     pub(super) volumes: Vec<VolumeView>,
-    pub(super) copies: Vec<CopyView>,
     pub(super) events: Vec<Event>,
     pub(super) errors: PastUsage,
     /// The newest release of each Compose project.
@@ -183,9 +180,7 @@ impl Report {
         let items = view.items(&summary);
         let is_unknown = items.is_empty()
             && facts.events.iter().all(|it| !view.includes(&it.object.group, &it.object.name));
-        // They come first, because one command ends most of the others.
-        let mut problems = view.stranded_projects();
-        problems.extend(view.problems());
+        let mut problems = view.problems();
         if let Some(project) = project.filter(|_| items.is_empty()) {
             let reason = "they were removed, or never applied".to_owned();
             problems.push(Problem::new(
@@ -260,26 +255,6 @@ impl View<'_> {
         let services = risks.filter(|it| it.has_replicas_together()).map(|it| &it.service);
         let selected = services.filter(|it| self.includes(&it.group, &it.name));
         selected.map(|it| self.service(&it.group, &it.name)).collect()
-    }
-
-    /// Returns a problem for each project that one command would bring back from a lost node.
-    fn stranded_projects(&self) -> Vec<Problem> {
-        let Facts { volumes, copies, nodes, .. } = self.facts;
-        let mut stranded = BTreeMap::<&str, Vec<&VolumeView>>::new();
-        for volume in volumes.iter().filter(|it| it.pins && it.group != GROUP) {
-            if is_unreachable(volume, nodes) && self.includes(&volume.group, &volume.replica) {
-                stranded.entry(&volume.group).or_default().push(volume);
-            }
-        }
-
-        let is_ready = |id: u64| nodes.iter().any(|it| it.status.id == id && it.state() == "ready");
-        let usable: Vec<&CopyView> = copies.iter().filter(|it| is_ready(it.node_id)).collect();
-        let problems = stranded.into_iter().filter_map(|(project, volumes)| {
-            let (reason, command) = way_back(project, &volumes, &usable)?;
-            let subject = ProblemSubject::Other(project.to_owned());
-            Some(Problem::new(subject, "data out of reach", reason, &command))
-        });
-        problems.collect()
     }
 
     fn problems(&self) -> Vec<Problem> {

@@ -6,10 +6,8 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_client::Client;
-use smr_model::{Health, ReasonCode};
-use smr_wire::{
-    Code, CopyAction, CopyRequest, CopyView, DataAction, DataRequest, NodeView, VolumeView,
-};
+use smr_model::ReasonCode;
+use smr_wire::{Code, CopyAction, CopyRequest, CopyView, DataAction, DataRequest, VolumeView};
 
 use super::{
     backups::{confirm, request, wait_until_ready},
@@ -80,12 +78,6 @@ async fn has_arrived(client: &Client, owner: &Owner, node: u64) -> Result<bool, 
     Ok(own.all(|it| it.node_id == node))
 }
 
-/// Returns whether a volume's node is down or removed.
-pub(crate) fn is_unreachable(volume: &VolumeView, nodes: &[NodeView]) -> bool {
-    let node = nodes.iter().find(|it| it.status.id == volume.node_id);
-    node.is_none_or(|it| it.health.as_ref().is_some_and(|it| it.state == Health::Down))
-}
-
 /// Switches each set whose node is down, or whose data is gone. It fails if one of them has to stay.
 pub(super) async fn fail_over(
     settings: &Settings,
@@ -96,7 +88,7 @@ pub(super) async fn fail_over(
     let nodes = client.nodes().await?.items;
     let is_gone = |volume: &VolumeView| {
         let code = volume.problem.as_ref().map(|it| &it.code);
-        is_unreachable(volume, &nodes)
+        volume.is_unreachable(&nodes)
             || matches!(code, Some(ReasonCode::VolumeMissing | ReasonCode::DataDoubted))
     };
 

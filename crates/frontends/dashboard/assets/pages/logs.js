@@ -149,7 +149,9 @@ function filters(query, { name, replicas, run }, current) {
   /** @type {[string, string][]} */
   const periods = Object.entries(PERIODS).map(([key, [title]]) => [key, title]);
 
-  const found = text && `${current?.view.found ?? 0} found${searched ? "" : " in these lines"}`;
+  // The nodes also search the ends of long lines, which the page does not get.
+  const count = searched ? current?.view.outputCount : current?.view.found;
+  const found = text && `${count ?? 0} found${searched ? "" : " in these lines"}`;
   const onchange = () => choose({ times: times === "1" ? "0" : "1" });
   const timestamps = h("input", { type: "checkbox", checked: times === "1", onchange });
   return h(

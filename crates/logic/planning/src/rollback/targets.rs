@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use smr_keyspace::{STOPS, VARIABLES};
 use smr_model::{Kind, ObjectKey, Rollout, spec::EndpointMode};
 use smr_placement::release::{self, RollbackCause};
 use smr_state::Revision;
@@ -116,7 +117,7 @@ impl Planner<'_> {
         };
         if let (Some(to), [project], []) = (request.to, &request.projects[..], &request.objects[..])
         {
-            return self.select_release(project, to)?.unchanged_since(request.revision);
+            return self.as_planned(self.select_release(project, to)?, request.revision);
         }
         if let Some(to) =
             request.to.filter(|_| request.objects.len() != 1 || !request.projects.is_empty())
@@ -158,7 +159,23 @@ impl Planner<'_> {
         if !request.projects.is_empty() {
             self.align(&mut selection.targets)?;
         }
-        selection.unchanged_since(request.revision)
+        self.as_planned(selection, request.revision)
+    }
+
+    /// Refuses if a service has been changed or stopped since the plan at `revision`, or the variables of its project.
+    fn as_planned(
+        &self,
+        selection: Selection,
+        revision: Option<Revision>,
+    ) -> Result<Selection, Error> {
+        let Some(planned) = revision else { return Ok(selection) };
+        for key in selection.targets.iter().map(|it| it.current.key()) {
+            let stopped = self.revision_of(&STOPS.key((&key.group, &key.name)))?;
+            if stopped.max(self.revision_of(&VARIABLES.key(key.group.as_str()))?) > planned {
+                return Err(Error::Contended { key: key.to_string() });
+            }
+        }
+        selection.unchanged_since(revision)
     }
 
     /// If one service goes back past several applies because it failed in them, the others must not stop
