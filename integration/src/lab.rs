@@ -353,7 +353,7 @@ impl Lab {
     }
 
     /// Simulates a power loss: kills the engine, the containers, and every process whose command
-    /// line contains the lab directory. Files and the network remain.
+    /// line contains the lab directory. Files and the host's own network remain.
     pub fn power_off(&self) -> Result<()> {
         // Shims are found by their command line, and containers only as descendants of their shim.
         process::kill_all_of(&self.dir)?;
@@ -370,6 +370,19 @@ impl Lab {
         }
         for file in ["x/containerd/containerd.pid", "dockerd.pid", "docker.sock"] {
             let _ = fs::remove_file(self.dir.join(file));
+        }
+        self.remove_container_links()
+    }
+
+    /// Sockets that were cut off keep a container's network alive, which would compete with its successor for its address.
+    fn remove_container_links(&self) -> Result<()> {
+        let listed = crate::packages::run(self.command("ip").args(["-json", "link", "show", "type", "veth"]))?;
+        let links: Vec<serde_json::Value> = serde_json::from_str(&listed)?;
+
+        let ports = links.iter().filter(|link| link["master"].is_string());
+        for name in ports.filter_map(|link| link["ifname"].as_str()).filter(|it| it.starts_with("veth")) {
+            // It may have gone by itself.
+            self.command("ip").args(["link", "delete", name]).output()?;
         }
         Ok(())
     }
