@@ -376,11 +376,15 @@ impl Lab {
 
     /// Sockets that were cut off keep a container's network alive, which would compete with its successor for its address.
     fn remove_container_links(&self) -> Result<()> {
-        let listed = crate::packages::run(self.command("ip").args(["-json", "link", "show", "type", "veth"]))?;
+        let listed = crate::packages::run(
+            self.command("ip").args(["-json", "link", "show", "type", "veth"]),
+        )?;
         let links: Vec<serde_json::Value> = serde_json::from_str(&listed)?;
 
         let ports = links.iter().filter(|link| link["master"].is_string());
-        for name in ports.filter_map(|link| link["ifname"].as_str()).filter(|it| it.starts_with("veth")) {
+        for name in
+            ports.filter_map(|link| link["ifname"].as_str()).filter(|it| it.starts_with("veth"))
+        {
             // It may have gone by itself.
             self.command("ip").args(["link", "delete", name]).output()?;
         }

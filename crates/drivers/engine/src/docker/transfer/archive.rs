@@ -69,8 +69,8 @@ fn copy(input: impl Read, output: impl Write, names: &BTreeSet<String>) -> io::R
 
 /// Returns the layer paths of the single image in an archive, or none if they cannot be determined.
 pub(super) async fn layers(archive: Archive<Error>) -> Vec<String> {
-    let Some((layers, entries)) = read_manifest(StreamReader::from_archive(archive), false).await
-    else {
+    let chunks = StreamReader::from_archive(archive);
+    let Some((layers, entries)) = read_manifest(move || chunks, false).await else {
         return Vec::new();
     };
 
@@ -85,8 +85,10 @@ pub(super) fn with_layers(
 ) -> (Archive<io::Error>, impl Future<Output = Option<Vec<String>>>) {
     let (sender, receiver) = mpsc::channel(CHANNEL_CAPACITY);
     // A client has written it, and an extended header of any size would be read into memory.
-    let manifest =
-        read_manifest(MultiGzDecoder::new(StreamReader { receiver, chunk: Bytes::new() }), true);
+    let manifest = read_manifest(
+        move || MultiGzDecoder::new(StreamReader { receiver, chunk: Bytes::new() }),
+        true,
+    );
 
     let passed = archive.then(move |chunk| {
         let sender = sender.clone();
@@ -100,8 +102,9 @@ pub(super) fn with_layers(
 }
 
 /// Starts to read an archive. Returns the layer paths in its manifest, and the entries before that.
-fn read_manifest(
-    input: impl Read + Send + 'static,
+/// `open` runs on the reading thread, because a decoder blocks for its header.
+fn read_manifest<R: Read>(
+    open: impl FnOnce() -> R + Send + 'static,
     skips_extensions: bool,
 ) -> impl Future<Output = Option<(Vec<String>, BTreeSet<String>)>> {
     #[derive(Deserialize)]
@@ -113,7 +116,7 @@ fn read_manifest(
 
     let read = move || -> io::Result<_> {
         let mut entries = BTreeSet::new();
-        for entry in tar::Archive::new(input).entries()?.raw(skips_extensions).take(MAX_ENTRIES) {
+        for entry in tar::Archive::new(open()).entries()?.raw(skips_extensions).take(MAX_ENTRIES) {
             let entry = entry?;
             let path = entry.path()?.to_string_lossy().into_owned();
             if path == "manifest.json" {
