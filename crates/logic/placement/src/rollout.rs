@@ -428,7 +428,7 @@ impl RolloutPass<'_> {
         self.fail(action, message);
     }
 
-    /// The earlier release often fails on migrated data until that is restored. Its rollback then goes on.
+    /// Resumes a paused rollback once its failed replicas are ready. Old code often crashes until its data is restored.
     fn resume_recovered_rollback(&mut self) {
         if !self.input.is_rollback || !self.record.has_failed() {
             return;

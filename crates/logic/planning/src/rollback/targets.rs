@@ -162,7 +162,7 @@ impl Planner<'_> {
         self.as_planned(selection, request.revision)
     }
 
-    /// Refuses if a service has been changed or stopped since the plan at `revision`, or the variables of its project.
+    /// Refuses a selection whose services, stops or variables are newer than the plan at `revision`.
     fn as_planned(
         &self,
         selection: Selection,
