@@ -1,16 +1,18 @@
 //! Real Redis servers as members: their nodes and names, the way to their primary, and their turns.
 
-use std::time::Duration;
+use std::{thread, time::Duration};
 
 use anyhow::Result;
 use serde_json::Value;
-use smr_integration::{Client, Cluster, Developer, Rig, smr_binary, wait};
+use smr_integration::{Client, Cluster, Developer, Rig, process, smr_binary, wait};
 
 use crate::backups::sh;
 
 const LIMIT: Duration = Duration::from_mins(2);
 const APPLY: &str = "smrctl apply . --wait";
 const CLIENT: &str = "shop/shop-client-1";
+/// A member that passes its check sooner after its start has not been chosen, and displaces nobody.
+const MIN_FOLLOWER_TIME: Duration = Duration::from_secs(10);
 
 /// The first server starts as the primary, and the others as followers of the service's name.
 fn project(version: u32) -> String {
@@ -141,7 +143,7 @@ fn a_primary_accepts_no_write_that_an_election_in_the_absence_of_its_node_would_
     laptop.write("compose.yaml", &everywhere)?;
     laptop.ok(APPLY)?;
 
-    let [(_, first), (_, second), _] = cluster.running("shop-db-")?[..] else {
+    let [(_, first), (_, second), (_, third)] = cluster.running("shop-db-")?[..] else {
         panic!("not three members")
     };
     let clients = cluster.running("shop-client-")?;
@@ -151,30 +153,52 @@ fn a_primary_accepts_no_write_that_an_election_in_the_absence_of_its_node_would_
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     let acknowledged =
-        || Ok::<u32, anyhow::Error>(on(first, "grep -c '^[0-9]' /tmp/writes")?.parse()?);
-    let grows = |what: &str| {
-        let before = acknowledged()?;
-        eventually(what, || Ok((acknowledged()? > before).to_string()), "true")
+        |host| Ok::<u32, anyhow::Error>(on(host, "grep -c '^[0-9]' /tmp/writes")?.parse()?);
+    let grows = |host, what: &str| {
+        let before = acknowledged(host)?;
+        eventually(what, || Ok((acknowledged(host)? > before).to_string()), "true")
     };
+    let start_writes = |host| {
+        // One connection, which the client does not open again.
+        let writes = "redis-cli -h db -r -1 -i 0.05 incr orders; echo ended";
+        on(host, &format!("touch /tmp/writes; ({writes}) >/tmp/writes 2>&1 &"))?;
+        grows(host, "the first writes")
+    };
+    let promote = |host, member: &str| {
+        on(host, &format!("redis-cli -h {member} replicaof no one"))?;
+        let role = || on(host, "timeout 3 redis-cli -h db role");
+        eventually("the name to lead to the new primary", role, "master")
+    };
+    let reset = |host| eventually("the reset", || on(host, "tail -1 /tmp/writes"), "ended");
 
-    // One connection, which the client does not open again.
-    on(
-        first,
-        "touch /tmp/writes; (redis-cli -h db -r -1 -i 0.05 incr orders; echo ended) >/tmp/writes 2>&1 &",
-    )?;
-    grows("the first writes")?;
+    let events = || cluster[1].ok(&["events", "shop", "--no-follow"]);
+    let followers = || Ok((events()?.matches("exited with code 1").count() >= 2).to_string());
+    eventually("the first checks of the followers", followers, "true")?;
+    thread::sleep(MIN_FOLLOWER_TIME);
+
+    start_writes(first)?;
     cluster.node(first).restart()?;
-    grows("the connection to outlast a restart")?;
+    grows(first, "the connection to outlast a restart")?;
 
     cluster.node(first).kill()?;
-    on(second, "redis-cli -h shop-db-2 replicaof no one")?;
-    let before = acknowledged()?;
-    let role = || on(second, "timeout 3 redis-cli -h db role");
-    eventually("the name to lead to the new primary", role, "master")?;
-
+    promote(second, "shop-db-2")?;
+    let before = acknowledged(first)?;
     cluster.node(first).spawn()?;
-    eventually("the reset", || on(first, "tail -1 /tmp/writes"), "ended")?;
-    assert_eq!(acknowledged()?, before);
+    reset(first)?;
+    assert_eq!(acknowledged(first)?, before, "after a crash");
+
+    start_writes(second)?;
+    let address = on(second, "ping -c1 -W1 shop-db-2 | sed -n 's/^PING.*(\\(.*\\)).*/\\1/p'")?;
+    let ping = || on(second, &format!("timeout 2 redis-cli -h {address} ping || echo held"));
+    eventually("the primary's own address to answer", ping, "PONG")?;
+
+    process::signal(cluster[second].pid(), "STOP")?;
+    eventually("the node to hold its clients", ping, "held")?;
+    promote(third, "shop-db-3")?;
+    let before = acknowledged(second)?;
+    process::signal(cluster[second].pid(), "CONT")?;
+    reset(second)?;
+    assert_eq!(acknowledged(second)?, before, "after a hang");
     Ok(())
 }
 

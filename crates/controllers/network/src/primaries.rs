@@ -13,8 +13,8 @@ use smr_host_net::{Fence, HostError, reset_connections_through, reset_connection
 
 use crate::error_chain::error_chain;
 
-/// How long a node that starts holds the clients of its primaries while it cannot ask the cluster.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(3);
+/// How long a node that returns holds the clients of its primaries while it cannot ask the cluster.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(5);
 
 /// By virtual address, the primaries that it leads to.
 pub(crate) type PrimaryRoutes = BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>>;
@@ -40,6 +40,16 @@ impl Primaries {
 
         let needs_fence = config.overlay.enabled && config.overlay.backend == Backend::Wireguard;
         Self { tag, needs_fence, fence, routes: None }
+    }
+
+    /// Returns whether this process has hung for so long that clients are held. It must then start again.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.fence.has_expired()
+    }
+
+    /// Waits until [`is_outdated`](Self::is_outdated) holds.
+    pub(crate) async fn outdated(&self) {
+        self.fence.expiry().await;
     }
 
     /// Call this once the kernel has these routes.

@@ -99,6 +99,13 @@ impl Services {
         let started = Instant::now();
 
         loop {
+            if primaries.is_outdated() {
+                tracing::warn!("this process has hung; holding the clients of its primaries");
+                primaries = Primaries::start(&self.context.config, &self.context.control).await;
+                changes = Reflector::for_cache::<Endpoints>(self.context.control.store());
+                changes.update(&mut endpoints).await;
+            }
+
             let node_subnet = self.context.shared.node_subnet();
             let cidr = node_subnet
                 .as_ref()
@@ -155,6 +162,7 @@ impl Services {
                 Ok(()) = self.networks.changed() => {}
                 Ok(()) = node_network.changed() => {}
                 Ok(()) = unreachable.changed() => {}
+                () = primaries.outdated() => {}
                 () = tokio::time::sleep(RETRY_DELAY), if installed.is_none() => {}
                 disturbed = rules.wait_for_drift() => {
                     if let Err(error) = disturbed {

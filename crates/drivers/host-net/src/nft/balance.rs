@@ -49,16 +49,31 @@ impl Expressions {
         timeout: Option<Duration>,
     ) -> Self {
         const ADD: u32 = 0;
-        let mut update = Attributes::new()
+        self.payload(NETWORK_HEADER, DESTINATION_OFFSET, 4).change_set(ADD, set, timeout)
+    }
+
+    /// Adds an address to the set, or restarts its timeout.
+    pub(in super::super) fn renew_in(
+        self,
+        set: &NamedSet,
+        address: Ipv4Addr,
+        timeout: Duration,
+    ) -> Self {
+        const UPDATE: u32 = 1;
+        self.load(address).change_set(UPDATE, set, Some(timeout))
+    }
+
+    fn change_set(self, operation: u32, set: &NamedSet, timeout: Option<Duration>) -> Self {
+        let mut change = Attributes::new()
             .text(1, set.name.as_ref())
             .number(2, set.id)
-            .number(3, ADD)
+            .number(3, operation)
             .number(4, REGISTER);
         if let Some(timeout) = timeout {
             let millis = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-            update = update.bytes(6, &millis.to_be_bytes());
+            change = change.bytes(6, &millis.to_be_bytes());
         }
-        self.payload(NETWORK_HEADER, DESTINATION_OFFSET, 4).push("dynset", update)
+        self.push("dynset", change)
     }
 
     /// Matches packets whose source and destination pair is in the set.
