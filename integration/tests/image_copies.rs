@@ -41,6 +41,10 @@ fn version(docker: &Docker, container: &str) -> String {
     printed.map(|printed| printed.output.trim().to_owned()).unwrap_or_default()
 }
 
+fn has_containerd_store(docker: &Docker) -> bool {
+    docker.call("GET", "/info", None).unwrap()["DriverStatus"].to_string().contains("containerd")
+}
+
 /// Runs `smrctl` with a line of input.
 fn with_input(client: &Client, arguments: &[&str], input: &str) -> Output {
     let mut command = client.program("smrctl");
@@ -164,6 +168,8 @@ fn a_pushed_image_runs_everywhere_and_a_newer_one_after_a_restart() {
             String::from_utf8_lossy(&done.stderr)
         );
         assert!(done.status.success(), "{printed}");
+        let image = own.call("GET", "/images/web:dev/json", None).unwrap();
+        assert_eq!(image["RepoTags"], json!(["web:dev"]), "a temporary tag has stayed");
         own.call("DELETE", "/images/web:dev?force=true", None).unwrap();
         printed
     };
@@ -175,6 +181,7 @@ fn a_pushed_image_runs_everywhere_and_a_newer_one_after_a_restart() {
     };
     assert_eq!(versions(), ["first", "first"]);
 
+    let since = jiff::Timestamp::now();
     let printed = push("second");
     assert!(printed.contains("containers/copy/web keeps running"), "{printed}");
     assert_eq!(versions(), ["first", "first"], "nothing is rolled out by itself");
@@ -184,6 +191,14 @@ fn a_pushed_image_runs_everywhere_and_a_newer_one_after_a_restart() {
         versions => Err(format!("{versions:?}")),
     })
     .unwrap();
+    // `smrctl` does not share the loopback of the third host, so that one has to export.
+    for host in rig.hosts()[..2].iter().filter(|it| has_containerd_store(it.docker())) {
+        let times = [since, jiff::Timestamp::now()].map(|it| it.to_string());
+        let events = ["events", "--since", &times[0], "--until", &times[1], "-f", "event=save"];
+        let events = host.docker_cli().args(events).output().unwrap();
+        assert!(events.status.success() && events.stdout.is_empty(), "an export: {events:?}");
+    }
+
     let list: Value =
         serde_json::from_str(&cluster[2].ok(&["image", "ls", "--output", "json"]).unwrap())
             .unwrap();

@@ -58,7 +58,7 @@ pub(crate) fn bench(name: &str, rest: &[&str]) -> Result<()> {
     match name {
         "all" => all::all(rest),
         "services" => services::services(&rig()?),
-        "ship" => ship::ship(),
+        "ship" => ship::ship(rest),
         "failover" => failover::failover(&rig()?),
         "survive" => survive::survive(rest),
         "http" => http::http(rest),

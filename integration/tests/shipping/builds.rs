@@ -143,6 +143,9 @@ fn an_image_starts_from_the_new_build_of_another_and_only_changes_are_released()
     developer.ok(&format!("docker builder prune -af; echo 2 >index.html; {SHIP}"))?;
     assert_eq!(read(developer, "worker", "/www/index.html")?, "2\n");
     assert_eq!(database()?, first_database);
+    assert_eq!(developer.ok("docker images -q -f dangling=true")?.stdout, "", "an earlier build");
+    let exports = developer.ok("docker events --since 10m --until 0s -f event=save")?;
+    assert_eq!(exports.stdout, "", "an export reads all layers");
 
     // Debian 13 has this buildx.
     let older = Version::Older.buildx()?;

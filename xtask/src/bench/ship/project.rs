@@ -8,11 +8,17 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use smr_integration::{
-    Developer, Rig,
+    Cluster, Developer, Rig,
     figures::{Target, comparison, table},
 };
 
-use super::{NODE, ROUNDS, SWARM, Swarm};
+use super::{ROUNDS, Registry, docker};
+use crate::bench::{binary, swarm::Swarm};
+
+/// The hosts: a node, a Swarm manager with the registry, and the developer's machine.
+const NODE: u32 = 1;
+const SWARM: u32 = 2;
+const LAPTOP: u32 = 3;
 
 const OTHER_IMAGES: u32 = 200;
 const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
@@ -35,12 +41,19 @@ services:
     command: sleep 3600
 ";
 
-pub(super) fn compare(
-    rig: &Rig,
-    developer: &Developer,
-    registry: &str,
-    manager: &str,
-) -> Result<()> {
+pub(super) fn compare() -> Result<()> {
+    let (rig, binary) = (&Rig::start(LAPTOP)?, binary()?);
+    let registry = Registry::start(rig, SWARM)?;
+    let mut cluster = Cluster::prepare_binary(rig, &binary, "")?;
+    cluster.bootstrap()?;
+
+    let developer = &Developer::new(&rig[LAPTOP], &binary, &cluster[NODE])?;
+    let manager = docker(rig, SWARM);
+    developer.ok(&format!("{manager} swarm init --advertise-addr {}", rig[SWARM].address()))?;
+    measure(rig, developer, &registry.address, &manager)
+}
+
+fn measure(rig: &Rig, developer: &Developer, registry: &str, manager: &str) -> Result<()> {
     developer.write("compose.yaml", COMPOSE)?;
     developer.write("Dockerfile", "FROM busybox\nCOPY index.html /www/\n")?;
     let ours = |version: &str| {
@@ -63,7 +76,7 @@ pub(super) fn compare(
         swarm.push(theirs(&format!("swarm-{round}"))?.0);
     }
 
-    let node = format!("docker -H unix://{}", rig[NODE].docker().socket().display());
+    let node = docker(rig, NODE);
     developer.ok(&format!(
         "for n in $(seq {OTHER_IMAGES}); do echo $n >n; tar c n | {node} import - other:$n; done"
     ))?;

@@ -260,9 +260,11 @@ fn credentials(parsed: &ImageReference<'_>, auth: &RegistryAuth) -> DockerCreden
     }
 }
 
-/// Drops the engine's `<none>` placeholders.
+/// Drops the engine's `<none>` placeholders, and the name that an image has while it is sent.
 fn without_placeholders(references: Vec<String>) -> Vec<String> {
-    references.into_iter().filter(|reference| !reference.starts_with("<none>")).collect()
+    let is_name =
+        |it: &String| !it.starts_with("<none>") && !super::transfer::is_temporary_name(it);
+    references.into_iter().filter(is_name).collect()
 }
 
 /// The progress of a pull, by layer.

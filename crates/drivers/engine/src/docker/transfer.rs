@@ -1,6 +1,9 @@
 //! Saving, loading and tagging images.
 
 mod archive;
+mod layout;
+mod push;
+mod receiver;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -15,10 +18,12 @@ use async_trait::async_trait;
 use bollard::query_parameters::{
     ExportImageOptions, ImportImageOptionsBuilder, TagImageOptionsBuilder,
 };
-use futures_util::{StreamExt, future::OptionFuture};
+use futures_util::{StreamExt, future::OptionFuture, stream};
 use serde_json::json;
 use smr_model::DiskSpace;
 
+use self::layout::blob_path;
+pub(super) use self::push::is_temporary_name;
 use super::{
     DockerEngine,
     client::ApiVersion,
@@ -96,7 +101,7 @@ impl ImageStore for DockerEngine {
     async fn save_image(&self, id: &str, skip: &PresentLayers) -> Result<Archive<Error>, Error> {
         let context = OperationContext::image("save", id);
         let Some(image) = self.image_content(id).await? else { return Err(context.not_found()) };
-        let mut left_out = match skip.lowest.min(image.layers.len()) {
+        let mut left_out = match skip.lowest {
             0 => BTreeSet::new(),
             skip_layers => {
                 let paths = self.layer_paths(&image).await?;
@@ -104,14 +109,18 @@ impl ImageStore for DockerEngine {
             }
         };
         left_out.extend(skip.blobs.iter().cloned());
-        let full_archive = self.export(&image.id).await?;
-        Ok(archive::for_transfer(full_archive, left_out, move |why| context.other(why)))
+
+        let source = match self.pushed_archive(&image.id, &left_out).await? {
+            Some(partial) => stream::iter([Ok(partial.into())]).boxed(),
+            None => self.export(&image.id).await?,
+        };
+        Ok(archive::for_transfer(source, left_out, move |why| context.other(why)))
     }
 
     async fn load_image(&self, archive: Archive<io::Error>) -> Result<String, Error> {
         let context = OperationContext::engine("load an image");
         let api = self.connection.api().await?;
-        // The next release builds on this image, and only a whole export would tell its paths.
+        // The next release builds on this image, and would have to ask the engine for its paths.
         let (archive, paths) = if self.keeps_blobs().await? {
             let (archive, paths) = archive::with_layers(archive);
             (archive, Some(paths))
@@ -235,8 +244,9 @@ impl DockerEngine {
         }
         let by_digest = self.connection.api().await?.version >= ApiVersion::ARCHIVE_OF_BLOBS;
         let paths = if by_digest && !self.keeps_blobs().await? {
-            let blob_path = |layer: &String| format!("blobs/{}", layer.replace(':', "/"));
-            image.layers.iter().map(blob_path).collect()
+            image.layers.iter().map(|it| blob_path(it)).collect()
+        } else if let Some(paths) = self.pushed_layer_paths(&image.id).await? {
+            paths
         } else {
             // The paths are opaque and the manifest comes last, so read the whole archive.
             archive::layers(self.export(&image.id).await?).await
@@ -269,7 +279,7 @@ fn omitted_paths(layers: &[String], paths: &[String], skip_layers: usize) -> BTr
     if layers.len() != paths.len() {
         return BTreeSet::new();
     }
-    let (below, above) = layers.split_at(skip_layers);
+    let (below, above) = layers.split_at(skip_layers.min(layers.len()));
     let unused = |(layer, _): &(&String, &String)| !above.contains(layer);
     below.iter().zip(paths).filter(unused).map(|(_, path)| path.clone()).collect()
 }

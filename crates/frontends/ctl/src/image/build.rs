@@ -282,8 +282,30 @@ impl Builder {
                     arch: image.arch.clone(),
                 });
             }
+            // If this fails, the next build only takes longer.
+            let _ = self.keep_as_last_build(&plans[0], &image.id).await;
         }
         Ok(built)
+    }
+
+    /// The containerd store unpacks each build, with all layers that no other image holds. The last
+    /// build of a service therefore stays.
+    async fn keep_as_last_build(
+        &self,
+        plan: &BuildPlan,
+        id: &str,
+    ) -> Result<(), smr_engine::Error> {
+        let name = format!("smr.invalid/last-build:{}.{}", plan.group, plan.service);
+        let previous = self.engine.image(&name).await?;
+        self.engine.tag_image(id, &name).await?;
+
+        let Some(previous) = previous else { return Ok(()) };
+        if let Some(it) =
+            self.engine.image(&previous.id).await?.filter(|it| it.references.is_empty())
+        {
+            self.engine.remove_unused_image(&it).await?;
+        }
+        Ok(())
     }
 }
 
