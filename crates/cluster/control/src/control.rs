@@ -177,9 +177,7 @@ impl Control {
         let mut read = self.inner.object_cache.lock().unwrap_or_else(PoisonError::into_inner);
         let mut previous = std::mem::take(&mut *read);
         for kv in found.kvs {
-            // In a mirror, an outline becomes a full record without a new revision.
-            let cached = previous.remove(&kv.key).filter(|_| !self.is_restricted_worker());
-            let cached = cached.filter(|it| it.revision == kv.mod_revision);
+            let cached = previous.remove(&kv.key).filter(|it| self.is_decoded_from(it, &kv));
             match cached.map_or_else(|| self.decode(&kv).map(Arc::new), Ok) {
                 Ok(object) => {
                     loaded.objects.push(Arc::clone(&object));
@@ -204,7 +202,20 @@ impl Control {
     }
 
     pub(crate) fn stored_object(&self, key: &ObjectKey) -> Result<Option<DecryptedObject>, Error> {
-        self.raw_row(&OBJECTS.key(key))?.map(|kv| self.decode(&kv)).transpose()
+        let Some(kv) = self.raw_row(&OBJECTS.key(key))? else { return Ok(None) };
+
+        // Decoding is faster than waiting for a scan of all objects.
+        let cache = self.inner.object_cache.try_lock().ok();
+        let cached = cache.and_then(|it| it.get(&kv.key).cloned());
+        match cached.filter(|it| self.is_decoded_from(it, &kv)) {
+            Some(object) => Ok(Some(Arc::unwrap_or_clone(object))),
+            None => self.decode(&kv).map(Some),
+        }
+    }
+
+    /// In a mirror, an outline becomes a full record without a new revision.
+    fn is_decoded_from(&self, object: &DecryptedObject, kv: &KeyValue) -> bool {
+        object.revision == kv.mod_revision && !self.is_restricted_worker()
     }
 
     /// Decodes and decrypts an object from a watched key.

@@ -32,9 +32,14 @@ pub(crate) struct ServicePlanner {
 }
 
 impl ServicePlanner {
-    /// Applies the changes since the last call.
-    pub(crate) fn update(&mut self, endpoints: &mut Endpoints, local: &Arc<LocalEndpoints>) {
+    /// Applies the changes since the last call. Returns whether they may affect the plan.
+    pub(crate) fn update(
+        &mut self,
+        endpoints: &mut Endpoints,
+        local: &Arc<LocalEndpoints>,
+    ) -> bool {
         let changed = endpoints.take_changed();
+        let mut is_affected = changed.all || networks_in_use(local) != networks_in_use(&self.local);
         let mut objects: BTreeSet<ServiceKey> = if changed.all {
             self.objects.clear();
             let with_addresses = endpoints.objects_with_vips();
@@ -54,12 +59,14 @@ impl ServicePlanner {
 
             let services = services(endpoints, local, &object);
             if services.is_empty() {
-                self.objects.remove(&object);
+                is_affected |= self.objects.remove(&object).is_some();
             } else {
+                is_affected |= self.objects.get(&object) != Some(&services);
                 self.objects.insert(object, services);
             }
         }
         self.local = Arc::clone(local);
+        is_affected
     }
 
     /// Returns the group and name of each object that has virtual addresses.
@@ -77,8 +84,7 @@ impl ServicePlanner {
     pub(crate) fn plan(&self, interfaces: &HostInterfaces) -> ServiceRouting {
         let device = interfaces.device.clone();
         let mut plan = ServiceRouting { device, ..ServiceRouting::default() };
-        let in_use: BTreeSet<&String> =
-            self.local.containers.values().flatten().flat_map(BTreeMap::keys).collect();
+        let in_use = networks_in_use(&self.local);
         for (ServiceKey { group, name }, services) in &self.objects {
             for (address, (network, replicas)) in services {
                 let bridge = interfaces.bridges.get(network);
@@ -99,6 +105,13 @@ impl ServicePlanner {
         }
         plan
     }
+}
+
+fn networks_in_use(local: &LocalEndpoints) -> BTreeSet<&String> {
+    let mut names = BTreeSet::new();
+    // `collect` would first sort a name for each container.
+    names.extend(local.containers.values().flatten().flat_map(BTreeMap::keys));
+    names
 }
 
 fn services(

@@ -96,6 +96,8 @@ impl Services {
         changes.update(&mut endpoints).await;
         let mut installed: Option<ServiceRouting> = None;
         let mut has_rules = false;
+        // The interfaces of the last plan, unless its endpoints have changed since.
+        let mut planned_for = None;
         let started = Instant::now();
 
         loop {
@@ -113,7 +115,9 @@ impl Services {
             endpoints.add_range(cidr.into());
             endpoints.set_unreachable(&unreachable.borrow_and_update());
             let local = Arc::clone(&self.local.borrow_and_update());
-            planner.update(&mut endpoints, &local);
+            if planner.update(&mut endpoints, &local) {
+                planned_for = None;
+            }
 
             let networks = self.networks.borrow_and_update().clone();
             let device =
@@ -127,15 +131,19 @@ impl Services {
                 });
             let interfaces =
                 HostInterfaces { bridges: bridges(&self.context.config, &networks), device };
-            let plan = planner.plan(&interfaces);
 
             // Keep the previous process's rules until the engine's networks and the overlay are
             // known.
             let is_loaded = !networks.is_empty()
                 && (node_subnet.is_some() || !self.context.config.overlay.enabled);
-            if is_loaded && installed.as_ref() != Some(&plan) {
-                installed = self.apply(&mut rules, plan).await;
-                has_rules = installed.as_ref().map_or(has_rules, |it| !it.services.is_empty());
+            if is_loaded && (installed.is_none() || planned_for.as_ref() != Some(&interfaces)) {
+                let plan = planner.plan(&interfaces);
+                if installed.as_ref() != Some(&plan) {
+                    installed = self.apply(&mut rules, plan).await;
+                    has_rules = installed.as_ref().map_or(has_rules, |it| !it.services.is_empty());
+                }
+                self.applied.objects_with_virtual_ip.send_replace(planner.objects());
+                planned_for = Some(interfaces);
             }
             let is_overdue = started.elapsed() >= LOAD_WAIT;
             if installed.is_some() || is_overdue {
@@ -147,7 +155,6 @@ impl Services {
             // A rejected change leaves the earlier rules in place. If the kernel never took any, DNS
             // returns replica addresses instead, and there is nothing to wait for.
             let is_current = if is_loaded {
-                self.applied.objects_with_virtual_ip.send_replace(planner.objects());
                 installed.is_some() || !has_rules
             } else {
                 is_overdue || planner.objects().is_empty()

@@ -121,7 +121,7 @@ pub(crate) async fn keep_rules<T: Clone, F: Future<Output = Result<Vec<String>, 
     ensure: impl Fn(T) -> F,
     mut report: impl FnMut(Result<Vec<String>, HostError>),
 ) -> Result<(), HostError> {
-    let mut changes = reconcile::listen_to_firewall()?;
+    let mut changes = crate::firewall_changes::listen_to_firewall()?;
     let mut last = None;
     loop {
         let all = wanted.borrow_and_update().clone();

@@ -23,6 +23,7 @@ mod echo;
 mod error;
 mod fence;
 mod firewall;
+mod firewall_changes;
 mod foreign;
 mod input;
 mod input_chain;

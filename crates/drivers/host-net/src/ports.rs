@@ -32,10 +32,11 @@ use crate::{
     EnsureOutcome, HostError, Warning,
     conntrack::settle_handshakes,
     firewall::{self, commit, nft_error},
+    firewall_changes::{listen_to_firewall, next_matching},
     ip::{HairpinPorts, Link, RouteNetlink, TransitRoutes},
     netlink::Netlink,
     nft::{self, Family},
-    reconcile::{POLL_INTERVAL, listen_to_firewall, next_foreign_notification},
+    reconcile::POLL_INTERVAL,
     route_changes::RouteChanges,
     sysctl,
 };
@@ -206,7 +207,7 @@ impl PortRules {
             // Verifying lists all rules, which would delay the next change after each of our own.
             let own = self.socket.port_id();
             let notified = tokio::select! {
-                result = next_foreign_notification(&mut self.firewall_changes, own) => result,
+                result = next_matching(&mut self.firewall_changes, |sender, _| sender != own) => result,
                 result = self.route_changes.next() => result,
                 () = sleep_until(self.verify_at) => Ok(()),
             };

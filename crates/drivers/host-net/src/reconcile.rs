@@ -11,8 +11,8 @@ use tokio::{
 
 use crate::{
     EnsureOutcome, HostError, HostNet, HostPlan,
-    netlink::{NETLINK_NETFILTER, NETLINK_ROUTE, RECEIVE_BYTES, split_messages},
-    nft::CHANGES_GROUP,
+    firewall_changes::{listen_to_firewall, next_change},
+    netlink::{NETLINK_ROUTE, RECEIVE_BYTES, split_messages},
     route_changes::RouteChanges,
 };
 
@@ -83,7 +83,7 @@ impl HostNet {
                 },
                 heard = route.next() => heard.map_err(|source| HostError::Open { family: "route", source })?,
                 heard = next_neighbour_change(&mut neighbours, self.device.load(Ordering::Relaxed)) => heard.map_err(|source| HostError::Open { family: "route", source })?,
-                heard = next_notification(&mut filter) => heard.map_err(|source| HostError::Open { family: "netfilter", source })?,
+                heard = next_change(&mut filter) => heard.map_err(|source| HostError::Open { family: "netfilter", source })?,
                 () = sleep_until(next_poll) => {}
             }
             route.debounce(&mut filter).await;
@@ -91,16 +91,9 @@ impl HostNet {
     }
 }
 
-/// Subscribes to all nf_tables changes.
-pub(crate) fn listen_to_firewall() -> Result<TokioSocket, HostError> {
-    listen(NETLINK_NETFILTER, &[CHANGES_GROUP], "netfilter")
-}
-
 /// Waits for a change and then for the debounce delay.
 pub(crate) async fn wait_debounced(socket: &mut TokioSocket) -> Result<(), HostError> {
-    next_notification(socket)
-        .await
-        .map_err(|source| HostError::Open { family: "netfilter", source })?;
+    next_change(socket).await.map_err(|source| HostError::Open { family: "netfilter", source })?;
     let end = Instant::now() + DEBOUNCE;
     while tokio::time::timeout_at(end, next_notification(socket)).await.is_ok() {}
     Ok(())
@@ -132,21 +125,6 @@ pub(crate) async fn next_notification(socket: &mut TokioSocket) -> io::Result<()
         // ENOBUFS: notifications were lost, so something changed.
         Err(error) if error.raw_os_error() == Some(105) => Ok(()),
         Err(error) => Err(error),
-    }
-}
-
-/// Waits for a notification about a change that the socket with the ID `own` did not make.
-pub(crate) async fn next_foreign_notification(
-    socket: &mut TokioSocket,
-    own: u32,
-) -> io::Result<()> {
-    let mut buffer = vec![0; RECEIVE_BYTES];
-    loop {
-        match socket.recv(&mut buffer).await {
-            Ok(len) if split_messages(&buffer[..len]).all(|(header, _)| header.port_id == own) => {}
-            Err(error) if error.raw_os_error() != Some(105) => return Err(error),
-            _ => return Ok(()),
-        }
     }
 }
 

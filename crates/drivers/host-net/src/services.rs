@@ -28,10 +28,11 @@ use crate::{
     HostError,
     conntrack::{Connection, Connections, Filter, Handshakes, settle_handshakes},
     firewall::nft_error,
+    firewall_changes::{listen_to_firewall, next_matching},
     ip::{HairpinPorts, RouteNetlink},
     netlink::Netlink,
     nft::{self, Family},
-    reconcile::{DEBOUNCE, listen_to_firewall, next_notification},
+    reconcile::{DEBOUNCE, next_notification},
     sysctl,
 };
 
@@ -230,7 +231,9 @@ impl ServiceRules {
     pub async fn wait_for_drift(&mut self) -> Result<(), HostError> {
         loop {
             if !self.needs_verify {
-                let notice = next_notification(&mut self.notifications).await;
+                let (own, name) = (self.socket.port_id(), &self.table.name);
+                let is_foreign = |sender, table: &str| sender != own && table == name;
+                let notice = next_matching(&mut self.notifications, is_foreign).await;
                 notice.map_err(|source| HostError::Open { family: "netfilter", source })?;
                 self.needs_verify = true;
             }

@@ -18,6 +18,9 @@ use super::RECONNECT_DELAY;
 const MAX_ROLLOUT_MONITOR: Duration = Duration::from_secs(10);
 /// Keeps a busy cluster from being asked for each change.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
+/// Each answer covers all items, so a fixed interval would cost the square of their number.
+const INTERVAL_PER_ITEM: Duration = Duration::from_millis(4);
+const MAX_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How a wait ends, as far as verdicts decide that.
 pub(super) enum Ending {
@@ -54,7 +57,8 @@ impl<'a> Verdicts<'a> {
     /// Waits for the next answer. Returns the ending, if that answer has one.
     pub(super) async fn next(&mut self) -> Result<Option<Ending>, Error> {
         if self.request.after.is_some() {
-            tokio::time::sleep(MIN_INTERVAL).await;
+            let items = u32::try_from(self.up_since.len()).unwrap_or(u32::MAX);
+            tokio::time::sleep((INTERVAL_PER_ITEM * items).clamp(MIN_INTERVAL, MAX_INTERVAL)).await;
         }
 
         match self.ask().await {
