@@ -175,6 +175,21 @@ impl<'lab> Registry<'lab> {
         digest.with_context(|| format!("no digest in the answer: {answer}"))
     }
 
+    /// Deletes a manifest or a layer, as a garbage collection does.
+    pub fn delete(&self, digest: &str) -> Result<()> {
+        let hex = digest.strip_prefix("sha256:").context("not a digest")?;
+        let blobs = self.dir.join("storage/docker/registry/v2/blobs/sha256");
+        Ok(fs::remove_dir_all(blobs.join(&hex[..2]).join(hex))?)
+    }
+
+    /// Returns the digest of the top layer of the image that was last given a [`tag`](Self::tag).
+    pub fn top_layer(&self) -> Result<String> {
+        let manifest: serde_json::Value =
+            serde_json::from_slice(&fs::read(self.dir.join("manifest.json"))?)?;
+        let top = manifest["layers"].as_array().and_then(|it| it.last()?["digest"].as_str());
+        Ok(top.context("no layer")?.to_owned())
+    }
+
     /// Pulls with the Docker client, logged in as the registry's user.
     pub fn pull(&self, reference: &str) -> Result<()> {
         with_input(self.docker_cli().args(["pull", "--quiet", reference]), "").map(drop)

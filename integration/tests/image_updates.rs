@@ -21,6 +21,8 @@ use smr_integration::{
 use crate::backups::{self, sh, wait_output};
 
 const LIMIT: Duration = Duration::from_mins(3);
+/// How long a rollout repeats a pull that fails.
+const PULL_DEADLINE: Duration = Duration::from_mins(5);
 const JOB: &str = "wiki/web/image.update";
 const WEB: &str = "wiki/wiki-web-1";
 const IMAGE: &str = "localhost:5000/wiki/app:1";
@@ -53,7 +55,7 @@ fn deploy(node: &Client, project: &str) -> Result<String> {
 
 /// Waits until the last run has ended, and returns its state and message.
 fn last_run(node: &Client) -> Result<(String, String)> {
-    wait("the run to end", LIMIT, || {
+    wait("the run to end", PULL_DEADLINE + LIMIT, || {
         let text = node.ok(&["job", "history", JOB, "-o", "json"]).map_err(|it| it.to_string())?;
         let history: Value = serde_json::from_str(&text).map_err(|it| it.to_string())?;
         let last = history["runs"].as_array().and_then(|runs| runs.last());
@@ -135,6 +137,7 @@ fn a_good_image_is_released_once_for_all_services_and_a_bad_one_is_tried_once() 
     move_tag(&registry, "bad")?;
     update(&node, "failed", "It was rolled back");
     told("update failed");
+    node.ok(&["rollback", "wiki/web", "--yes"])?;
     wait_version(&node, "good")?;
     let before = releases(&node)?;
     update(&node, "completed", "was released before");
@@ -321,6 +324,8 @@ services:
     update(&node, "failed", "is not tried again");
     assert_eq!(query("select count(*) from articles")?, "10\n");
 
+    // `status` advises this first.
+    node.ok(&["rollback", "wiki/web", "--yes"])?;
     let message = last_run(&node)?.1;
     for command in message.rsplit('`').nth(1).context("the commands")?.split(" && ") {
         node.ok(&command.split(' ').skip(1).collect::<Vec<_>>())?;
@@ -332,6 +337,37 @@ services:
     );
     update(&node, "completed", "was released before");
     Ok(())
+}
+
+#[test]
+fn an_image_that_the_registry_has_lost_costs_neither_writes_nor_the_service() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let Some(registry) = Registry::require(&lab, None) else { return Ok(()) };
+    publish(&registry, &["first", "good", "incomplete"])?;
+    let first = registry.tag("wiki/app:first", "1")?;
+    let (node, _server) = backups::start(&lab)?;
+    let top = "x-backup: {to: ops/offsite, schedule: '@yearly'}\nvolumes: {data: }";
+    deploy(&node, &project(top, "volumes: ['data:/data']"))?;
+
+    move_tag(&registry, "good")?;
+    update(&node, "completed", "for `web`, `worker`");
+    wait_version(&node, "good")?;
+
+    move_tag(&registry, "incomplete")?;
+    registry.delete(&registry.top_layer()?)?;
+    update(&node, "failed", "It never ran, and was rolled back");
+    assert!(!last_run(&node)?.1.contains("restore"));
+    wait_version(&node, "good")?;
+
+    registry.delete(&first)?;
+    let image = format!("/images/localhost:5000/wiki/app@{first}");
+    let id = lab.docker().call("GET", &format!("{image}/json"), None)?["Id"].clone();
+    let id = id.as_str().context("no id")?;
+    lab.docker().call("DELETE", &format!("/images/{id}?force=true"), None)?;
+
+    let refused = node.ok(&["rollback", "wiki", "--to", "1", "--yes"]).unwrap_err();
+    assert!(format!("{refused:#}").contains("neither a node nor its registry"), "{refused:#}");
+    wait_version(&node, "good")
 }
 
 #[test]

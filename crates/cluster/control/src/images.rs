@@ -14,6 +14,7 @@ pub(crate) mod replacements;
 pub(crate) mod resolve;
 pub(crate) mod updates;
 pub(crate) mod users;
+mod withdrawn;
 
 use crate::Control;
 

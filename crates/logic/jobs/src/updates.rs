@@ -61,6 +61,8 @@ pub struct Released {
     pub time: Timestamp,
     /// The leader's verdict on it.
     pub status: ReleaseStatus,
+    /// Whether its replicas show that none has got as far as a container.
+    pub has_never_run: bool,
 }
 
 /// How far the backup of an update has got, or before that, whether it can begin.
@@ -202,7 +204,7 @@ impl<'a> UpdateFacts<'a> {
         let behind = || self.users.iter().filter(|user| !user.running.contains(digest));
         if let Some(user) = behind().find(|it| it.has_data && !it.has_backup && !it.is_step) {
             let message = format!(
-                "nothing is released, because `{group}/{}` writes to a volume and has no backup; add `x-backup`",
+                "nothing is released, because `{group}/{}` writes to a volume and has no backup; add `x-backup` to that service",
                 user.name
             );
             return self.end(Failed, &message);
@@ -262,7 +264,8 @@ impl<'a> UpdateFacts<'a> {
             let ReleaseStatus { state, message } = &released.status;
             let why = if message.is_empty() { state.as_str() } else { message };
             let failure = format!("`{}/{}`: {why}", self.group, user.name);
-            return UpdateStep::Store(ImageUpdate { failure, ..update.clone() });
+            let has_never_run = self.released().all(|(_, it)| it.has_never_run);
+            return UpdateStep::Store(ImageUpdate { failure, has_never_run, ..update.clone() });
         }
         if find(&[State::Superseded, State::Removed]).is_some() {
             return self.end(Skipped, "another change has replaced its release");
@@ -288,10 +291,10 @@ impl<'a> UpdateFacts<'a> {
     }
 
     /// Rolls back after a failure. The new version may have converted files that the old one would damage,
-    /// so if one of the services has data, all follow their own `onFailure`.
+    /// so if it has run and one of the services has data, all follow their own `onFailure`.
     fn recover(&self, update: &ImageUpdate) -> UpdateStep {
         let services = || self.released().filter(|(user, _)| !user.is_step);
-        if services().any(|(user, _)| user.has_data) {
+        if !update.has_never_run && services().any(|(user, _)| user.has_data) {
             return self.end_failed(update, &update.failure);
         }
 

@@ -25,7 +25,7 @@ use crate::{
 const KEEPERS: usize = 2;
 
 /// How long a node has to say which images it has.
-const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An image of a current or last completed release that is in no registry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -222,6 +222,8 @@ impl ImagesHandle<'_> {
         original: &DecryptedObject,
         current: &DecryptedObject,
     ) -> Result<(), Error> {
+        self.check_pulled_image(original, current).await?;
+
         let mut needed = shipped(original, &self.pushed_images()?);
         needed.retain(|image| current.inputs.images.values().all(|it| it != digest_of(image)));
         let large = self.control.planner().large_images(original)?;

@@ -8,8 +8,8 @@ use smr_jobs::updates::{
 };
 use smr_keyspace::{IMAGE_CHECKS, JOB_RUNS, OBJECTS};
 use smr_model::{
-    DataJob, ImageCheck, ImageUpdate, JobRun, JobRunState, Kind, Mask, ObjectKey, ReleaseState,
-    UPDATE_JOB,
+    DataJob, ImageCheck, ImageState, ImageUpdate, JobRun, JobRunState, Kind, Mask, ObjectKey,
+    ReleaseState, ReplicaStatus, UPDATE_JOB,
 };
 use smr_operations::{Plan, RunKey};
 use smr_planning::{Actor, Answers, ApplyRequest, ComposeInput, Precondition, Resolved};
@@ -192,7 +192,11 @@ impl<'a> ImagesHandle<'a> {
         });
         let Some(object) = found else { return Ok(None) };
         let status = self.control.releases().service_verdict(&key, object.generation)?.status;
-        Ok(Some(Released { generation: object.generation, time: object.updated, status }))
+
+        let (generation, time) = (object.generation, object.updated);
+        let (_, replicas) = self.control.replicas().replica_views(Some(group), Some(name))?;
+        let has_never_run = replicas.iter().all(|it| lacks_image(&it.status, generation));
+        Ok(Some(Released { generation, time, status, has_never_run }))
     }
 
     /// Returns a service that has not become ready, among the users of the image and those that a release holds back.
@@ -345,6 +349,13 @@ impl<'a> ImagesHandle<'a> {
             Err(error) => Err(error.to_string()),
         }
     }
+}
+
+/// Returns whether a replica has yet to get the image of a generation. After a rollback, that is unknown.
+fn lacks_image(replica: &ReplicaStatus, generation: u64) -> bool {
+    let is_pulling = matches!(replica.image_state, ImageState::Pulling | ImageState::Failed);
+    !replica.node_down
+        && (replica.generation < generation || replica.generation == generation && is_pulling)
 }
 
 fn outcome(result: Result<(), String>) -> Attempt {

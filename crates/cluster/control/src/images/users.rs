@@ -163,7 +163,7 @@ fn is_saved_by_others(
 }
 
 /// Returns the digests that a generation has for an image: the pinned one, or those of its containers.
-fn digests(object: &DecryptedObject, image: &str) -> BTreeSet<String> {
+pub(super) fn digests(object: &DecryptedObject, image: &str) -> BTreeSet<String> {
     let recorded = object.inputs.recorded.0.get(image).into_iter().flat_map(|it| &it.0);
     let recorded = recorded.map(|it| &it.digest).filter(|it| !it.is_empty());
     match object.inputs.images.get(image) {

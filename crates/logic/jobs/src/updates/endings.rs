@@ -111,23 +111,23 @@ impl UpdateFacts<'_> {
     pub(super) fn end_failed(&self, update: &ImageUpdate, why: &str) -> UpdateStep {
         let (group, image, digest) = (self.group, &self.check.image, short(&update.digest));
         let remaining = || self.services().filter(|user| user.running.contains(&update.digest));
-        let (is_rolled_back, has_backup) =
-            (remaining().next().is_none(), !update.backup.is_empty());
+        let is_rolled_back = remaining().next().is_none();
+        let needs_restore = !update.backup.is_empty() && !(is_rolled_back && update.has_never_run);
 
         // The code returns first. Otherwise the new version would migrate the restored data again.
+        // Without `--to`, a command would go back too far after another rollback, and not far enough after an edit.
         let mut commands = Vec::new();
-        if !is_rolled_back {
-            // By then, the project's last release may be that of other services.
-            let names: Vec<_> = remaining().map(|user| format!("{group}/{}", user.name)).collect();
-            commands.push(format!("smrctl rollback {} --yes", names.join(" ")));
+        for (name, to) in remaining().filter_map(|it| update.generations.get_key_value(&it.name)) {
+            commands.push(format!("smrctl rollback {group}/{name} --to {to} --yes"));
         }
-        if has_backup {
+        if needs_restore {
             commands.push(format!(
                 "smrctl volume restore {group} --snapshot {} --yes --wait",
                 update.backup
             ));
         }
-        let advice = match (is_rolled_back, has_backup) {
+        let advice = match (is_rolled_back, needs_restore) {
+            (true, false) if update.has_never_run => "It never ran, and was rolled back",
             (true, true) => {
                 "It was rolled back. If it has changed the data, the command restores the backup from just before"
             }

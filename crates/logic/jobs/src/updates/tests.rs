@@ -9,6 +9,8 @@ use super::*;
 const IMAGE: &str = "wiki:2";
 const GOOD: &str = "good";
 const BAD: &str = "bad";
+/// It fails in the pull.
+const MISSING: &str = "bad-pull";
 
 /// A project whose services all use [`IMAGE`]. A digest that starts with [`BAD`] fails.
 #[derive(Default)]
@@ -118,8 +120,9 @@ impl World {
             UpdateStep::Release(update) => self.release(update),
             UpdateStep::RollBack(name, generation) => {
                 let digest = self.history[&(name.clone(), generation)].clone();
+                let has_never_run = self.releases.last().is_some_and(|it| it == MISSING);
                 let user = self.store_generation(&name, &digest);
-                assert!(!user.has_data, "data may have been converted");
+                assert!(!user.has_data || has_never_run, "data may have been converted");
                 user.released.as_mut().unwrap().status.state = ReleaseState::Superseded;
             }
             UpdateStep::Wait => self.pass_time(),
@@ -140,12 +143,16 @@ impl World {
             self.releases.contains(&update.digest) && update.generations.contains_key("web");
         assert!(!is_repeated, "{} is released twice", update.digest);
 
-        let time = self.now;
+        let (time, has_never_run) = (self.now, update.digest == MISSING);
         for (name, checked) in &update.generations {
             let user = self.store_generation(name, &update.digest);
             assert_eq!(user.generation, checked + 1, "the release follows what was checked");
-            user.released =
-                Some(Released { generation: user.generation, time, ..Released::default() });
+            user.released = Some(Released {
+                generation: user.generation,
+                time,
+                has_never_run,
+                ..Released::default()
+            });
         }
         self.releases.push(update.digest);
     }
@@ -176,15 +183,25 @@ fn a_good_image_is_released_once_for_all_its_services() {
 #[test]
 fn a_failure_names_the_way_back_and_rolls_back_only_without_data() {
     let restore = "smrctl volume restore wiki --snapshot B --yes --wait";
+    let rollback = |name| format!("smrctl rollback wiki/{name} --to 1 --yes");
     for (has_data, running, help) in [
         (false, "first", restore.to_owned()),
-        (true, BAD, format!("smrctl rollback wiki/web wiki/worker --yes && {restore}")),
+        (true, BAD, format!("{} && {} && {restore}", rollback("web"), rollback("worker"))),
     ] {
         let mut world = World::new(has_data);
         let ending = world.run_with(BAD);
         assert_eq!((ending.state, ending.check.news.unwrap().help), (Failed, help));
         assert_eq!(world.running(), [running; 2]);
     }
+}
+
+#[test]
+fn an_image_that_never_ran_is_rolled_back_and_needs_no_restore() {
+    let mut world = World::new(true);
+    let ending = world.run_with(MISSING);
+
+    assert_eq!(ending.check.news.unwrap().help, "smrctl rollout history wiki");
+    assert_eq!(world.running(), ["first"; 2]);
 }
 
 #[test]

@@ -81,11 +81,13 @@ impl Selection {
     }
 }
 
-/// Returns a note if the leader has just rolled the object back. Scripts roll back after a failed
-/// deploy, and must not go back by a second release when the leader was first.
+/// Returns a note if the leader or an image update has just rolled the object back. Scripts roll back
+/// after a failed deploy, and must not go back by a second release when the leader was first.
 fn already_rolled_back(kept: &[DecryptedObject]) -> Option<String> {
     let current = kept.last()?;
-    let rollback = current.rollback().filter(|it| it.cause == RollbackCause::Failure)?;
+    let is_of_update = current.updated_by == smr_model::UPDATE_JOB;
+    let rollback =
+        current.rollback().filter(|it| it.cause == RollbackCause::Failure || is_of_update)?;
     Some(format!(
         "`{}` was already rolled back to generation {} automatically; `--to` selects another one",
         current.key(),
@@ -145,6 +147,13 @@ impl Planner<'_> {
                     .zip(kept.last())
                     .is_some_and(|(it, current)| self.is_same_release(it, current))
             };
+            // The command in a message must also work for a user who has rolled back already.
+            let has_returned = kept.last().is_some_and(|it| it.rollback().is_some());
+            if let Some(to) = request.to.filter(|to| has_returned && is_current(*to)) {
+                selection.notes.push(format!("`{key}` was already rolled back to generation {to}"));
+                continue;
+            }
+
             let generation = request.to.or_else(|| release::last_good(&history, is_current));
             if generation.is_none() && !kept.is_empty() {
                 let problem = format!("`{key}` has no earlier release that worked");

@@ -127,6 +127,8 @@ pub struct ImageUpdate {
     pub backup: String,
     /// Why its release has failed. A rollback changes the verdicts, so this is stored first.
     pub failure: String,
+    /// Whether it has failed before any node had the image, so that no data has changed.
+    pub has_never_run: bool,
 }
 
 /// A message about an image, which each receiver of alerts gets once.
