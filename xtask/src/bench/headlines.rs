@@ -16,11 +16,17 @@ struct Headline {
     is_rate: bool,
 }
 
-const HEADLINES: [Headline; 5] = [
+const HEADLINES: [Headline; 6] = [
     Headline {
         label: "time to start replicas, to Docker Swarm",
         section: "services",
         cells: (&["`"], &[3]),
+        is_rate: false,
+    },
+    Headline {
+        label: "time to ship a changed line on the containerd store, to Docker Swarm",
+        section: "ship",
+        cells: (&["smr: "], &[3]),
         is_rate: false,
     },
     Headline {
