@@ -1,8 +1,9 @@
 //! Real Redis servers as members: their nodes and names, the way to their primary, and their turns.
 
-use std::{thread, time::Duration};
+use std::time::Duration;
 
 use anyhow::Result;
+use jiff::Timestamp;
 use serde_json::Value;
 use smr_integration::{Client, Cluster, Developer, Rig, process, smr_binary, wait};
 
@@ -49,6 +50,17 @@ fn eventually(what: &str, check: impl Fn() -> Result<String>, expected: &str) ->
         Ok(text) if text.contains(expected) => Ok(()),
         other => Err(format!("{other:?}")),
     })
+}
+
+fn long_standing_followers(node: &Client) -> Result<usize> {
+    let mut count = 0;
+    for line in node.ok(&["events", "shop", "--no-follow", "-o", "json"])?.lines() {
+        let event: Value = serde_json::from_str(line)?;
+        let time: Timestamp = serde_json::from_value(event["time"].clone())?;
+        let is_old = time + MIN_FOLLOWER_TIME < Timestamp::now();
+        count += usize::from(event["type"] == "follower" && is_old);
+    }
+    Ok(count)
 }
 
 fn elect(node: &Client, index: u32) -> Result<()> {
@@ -171,10 +183,8 @@ fn a_primary_accepts_no_write_that_an_election_in_the_absence_of_its_node_would_
     };
     let reset = |host| eventually("the reset", || on(host, "tail -1 /tmp/writes"), "ended");
 
-    let events = || cluster[1].ok(&["events", "shop", "--no-follow"]);
-    let followers = || Ok((events()?.matches("exited with code 1").count() >= 2).to_string());
-    eventually("the first checks of the followers", followers, "true")?;
-    thread::sleep(MIN_FOLLOWER_TIME);
+    let followers = || Ok((long_standing_followers(&cluster[1])? >= 2).to_string());
+    eventually("two followers that can be promoted", followers, "true")?;
 
     start_writes(first)?;
     cluster.node(first).restart()?;
