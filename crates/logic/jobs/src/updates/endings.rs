@@ -112,7 +112,8 @@ impl UpdateFacts<'_> {
         let (group, image, digest) = (self.group, &self.check.image, short(&update.digest));
         let remaining = || self.services().filter(|user| user.running.contains(&update.digest));
         let is_rolled_back = remaining().next().is_none();
-        let needs_restore = !update.backup.is_empty() && !(is_rolled_back && update.has_never_run);
+        let is_data_untouched = is_rolled_back && update.has_never_run;
+        let needs_restore = !update.backup.is_empty() && !is_data_untouched;
 
         // The code returns first. Otherwise the new version would migrate the restored data again.
         // Without `--to`, a command would go back too far after another rollback, and not far enough after an edit.
@@ -127,7 +128,7 @@ impl UpdateFacts<'_> {
             ));
         }
         let advice = match (is_rolled_back, needs_restore) {
-            (true, false) if update.has_never_run => "It never ran, and was rolled back",
+            _ if is_data_untouched => "It never ran, and was rolled back",
             (true, true) => {
                 "It was rolled back. If it has changed the data, the command restores the backup from just before"
             }
