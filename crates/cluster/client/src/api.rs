@@ -133,12 +133,12 @@ impl Client {
 
     /// Lists past events.
     pub async fn events(&self, query: &EventQuery) -> Result<EventList, Error> {
-        let query = EventQuery {
-            follow: false,
-            group: self.group_or(query.group.as_ref()),
-            ..query.clone()
-        };
-        self.call(&endpoints::LIST_EVENTS, [], &query, ()).await
+        self.list_of_group(|it| async move {
+            let group = query.group.clone().or(it.group);
+            let query = EventQuery { follow: false, group, ..query.clone() };
+            self.call(&endpoints::LIST_EVENTS, [], &query, ()).await
+        })
+        .await
     }
 
     /// Streams events and follows new ones. The stream ends with an error if the cluster is silent

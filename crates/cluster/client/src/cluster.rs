@@ -298,7 +298,10 @@ impl Client {
 
     /// Lists the Compose projects, each with its newest release.
     pub async fn projects(&self) -> Result<smr_wire::ProjectList, Error> {
-        self.call(&endpoints::LIST_PROJECTS, [], &self.group_query(), ()).await
+        self.list_of_group(
+            |it| async move { self.call(&endpoints::LIST_PROJECTS, [], &it, ()).await },
+        )
+        .await
     }
 
     /// Deletes the objects of a Compose project.
@@ -387,7 +390,10 @@ impl Client {
 
     /// Lists the volumes that hold replica data, and their nodes.
     pub async fn volumes(&self) -> Result<VolumeList, Error> {
-        self.call(&endpoints::LIST_VOLUMES, [], &self.group_query(), ()).await
+        self.list_of_group(
+            |it| async move { self.call(&endpoints::LIST_VOLUMES, [], &it, ()).await },
+        )
+        .await
     }
 
     /// Declares which node holds the data of a volume.

@@ -243,8 +243,17 @@ impl Client {
         own.or(self.group.as_ref()).cloned()
     }
 
-    pub(crate) fn group_query(&self) -> smr_wire::GroupQuery {
-        smr_wire::GroupQuery { group: self.group.clone() }
+    /// Asks for the list of this client's group. A node of 0.6 refuses that parameter, and is asked for all.
+    pub(crate) async fn list_of_group<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        list: impl Fn(smr_wire::GroupQuery) -> F,
+    ) -> Result<T, Error> {
+        match list(smr_wire::GroupQuery { group: self.group.clone() }).await {
+            Err(Error::Api(it))
+                if it.code == smr_wire::Code::BadRequest && self.group.is_some() => {}
+            answer => return answer,
+        }
+        list(smr_wire::GroupQuery::default()).await
     }
 
     /// Has `hook` called before each request that changes the cluster.

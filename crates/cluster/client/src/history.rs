@@ -35,7 +35,10 @@ impl Client {
 
     /// Lists what would not survive the loss of a node.
     pub async fn survival(&self) -> Result<smr_wire::SurvivalList, Error> {
-        self.call(&endpoints::LIST_SURVIVAL, [], &self.group_query(), ()).await
+        self.list_of_group(
+            |it| async move { self.call(&endpoints::LIST_SURVIVAL, [], &it, ()).await },
+        )
+        .await
     }
 
     /// Lists what is wrong now.

@@ -7,7 +7,10 @@ use crate::{Client, Error};
 impl Client {
     /// Lists HTTP routes with their ready replicas and certificates.
     pub async fn routes(&self) -> Result<RouteList, Error> {
-        self.call(&endpoints::LIST_ROUTES, [], &self.group_query(), ()).await
+        self.list_of_group(
+            |it| async move { self.call(&endpoints::LIST_ROUTES, [], &it, ()).await },
+        )
+        .await
     }
 
     /// Requests a new certificate for the host of a route.
