@@ -32,7 +32,7 @@ const MAX_BYTES: usize = 64 << 20;
 /// Contents by digest.
 pub(super) type Blobs = HashMap<String, Bytes>;
 
-/// The blobs that the engine is told not to upload.
+/// The blobs for which `HEAD` returns 200, so that the engine skips their upload.
 pub(super) enum Known {
     All,
     Digests(BTreeSet<String>),
