@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use jiff::Timestamp;
 use serde_json::Value;
 use smr_integration::{Client, Cluster, Developer, Rig, process, smr_binary, wait};
 
@@ -12,8 +11,6 @@ use crate::backups::sh;
 const LIMIT: Duration = Duration::from_mins(2);
 const APPLY: &str = "smrctl apply . --wait";
 const CLIENT: &str = "shop/shop-client-1";
-/// A member that passes its check sooner after its start has not been chosen, and displaces nobody.
-const MIN_FOLLOWER_TIME: Duration = Duration::from_secs(10);
 
 /// The first server starts as the primary, and the others as followers of the service's name.
 fn project(version: u32) -> String {
@@ -50,17 +47,6 @@ fn eventually(what: &str, check: impl Fn() -> Result<String>, expected: &str) ->
         Ok(text) if text.contains(expected) => Ok(()),
         other => Err(format!("{other:?}")),
     })
-}
-
-fn long_standing_followers(node: &Client) -> Result<usize> {
-    let mut count = 0;
-    for line in node.ok(&["events", "shop", "--no-follow", "-o", "json"])?.lines() {
-        let event: Value = serde_json::from_str(line)?;
-        let time: Timestamp = serde_json::from_value(event["time"].clone())?;
-        let is_old = time + MIN_FOLLOWER_TIME < Timestamp::now();
-        count += usize::from(event["type"] == "follower" && is_old);
-    }
-    Ok(count)
 }
 
 fn elect(node: &Client, index: u32) -> Result<()> {
@@ -182,9 +168,6 @@ fn a_primary_accepts_no_write_that_an_election_in_the_absence_of_its_node_would_
         eventually("the name to lead to the new primary", role, "master")
     };
     let reset = |host| eventually("the reset", || on(host, "tail -1 /tmp/writes"), "ended");
-
-    let followers = || Ok((long_standing_followers(&cluster[1])? >= 2).to_string());
-    eventually("two followers that can be promoted", followers, "true")?;
 
     start_writes(first)?;
     cluster.node(first).restart()?;

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ipnet::IpNet;
+use jiff::Timestamp;
 use smr_keyspace::{
     Change, FLANNEL_PREFIX, HEALTH, MEMBERS, NETWORK_CONFIG, OBJECTS, Row, SERVICE_ADDRESSES,
     STATUSES, SUBNETS, service_of,
@@ -63,6 +64,8 @@ pub struct Endpoints {
     down: BTreeSet<u64>,
     /// Those of `down` that lack only their engine.
     without_engine: BTreeSet<u64>,
+    /// [`NodeHealth::ready_since`] of each node.
+    ready_since: BTreeMap<u64, Timestamp>,
     /// The nodes to which this node's overlay has no path.
     unreachable: BTreeSet<u64>,
     members: BTreeMap<u64, (String, Option<IpAddr>)>,
@@ -291,9 +294,15 @@ impl Endpoints {
         let set = |nodes: &mut BTreeSet<u64>, is_in: bool| {
             if is_in { nodes.insert(node) } else { nodes.remove(&node) }
         };
+        let ready_since = health.map(NodeHealth::ready_since);
+        let previous = match ready_since {
+            Some(time) => self.ready_since.insert(node, time),
+            None => self.ready_since.remove(&node),
+        };
+
         let changed = set(&mut self.down, health.is_some_and(|it| it.state == Health::Down))
             | set(&mut self.without_engine, health.is_some_and(NodeHealth::is_down_by_engine));
-        if changed {
+        if changed || previous != ready_since {
             let on_node = self.statuses.keys().filter(|(_, at)| *at == node);
             self.changed.replicas.extend(on_node.map(|(key, _)| key.clone()));
         }
@@ -342,14 +351,14 @@ impl Endpoints {
         let ranked = names.flat_map(|name| self.ranked(local, object_range(group, name)));
         let mut ranked: Vec<_> = ranked.filter(|(rank, _)| *rank != Rank::Starting).collect();
         if membership.is_some() || !of_set.is_empty() {
-            keep_primary(&mut ranked, |(_, it)| {
+            let role = |(_, it): &(Rank, Endpoint<'_>)| {
                 if it.node == self.me {
                     local.roles.get(it.replica).copied()
                 } else {
-                    let role = self.statuses.get(&(it.replica.clone(), it.node))?.role?;
-                    Some(if self.down.contains(&it.node) { role.without_engine() } else { role })
+                    self.statuses.get(&(it.replica.clone(), it.node))?.role
                 }
-            });
+            };
+            keep_primary(&mut ranked, role, |(_, it)| self.ready_since.get(&it.node).copied());
         }
         best(ranked.into_iter(), |it| it.network).collect::<Vec<_>>().into_iter()
     }

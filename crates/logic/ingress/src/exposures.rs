@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use jiff::Timestamp;
 use serde::Deserialize;
 use smr_keyspace::{
     CLUSTER_SETTINGS, Change, HEALTH, NODE_SETTINGS, OBJECTS, Row, STATUSES, STOPS, decode,
@@ -70,6 +71,8 @@ pub struct Exposures {
     silent: BTreeSet<u64>,
     /// Those of `down` that lack only their engine.
     without_engine: BTreeSet<u64>,
+    /// [`smr_model::NodeHealth::ready_since`] of each node.
+    pub(crate) ready_since: BTreeMap<u64, Timestamp>,
     drained: BTreeSet<u64>,
     down_after: Option<Duration>,
     revision: Revision,
@@ -261,7 +264,11 @@ impl Exposures {
             let message = stops.readable().and_then(smr_model::StoppedReplicas::into_message);
             self.is_changed |= replace(&mut self.maintenance, name, message);
         } else if let Some((node, health)) = change.row(&HEALTH) {
-            let down = health.readable().filter(|health| health.state == Health::Down);
+            let health = health.readable();
+            let ready_since = health.as_ref().map(smr_model::NodeHealth::ready_since);
+            self.is_changed |= replace(&mut self.ready_since, node, ready_since);
+
+            let down = health.filter(|health| health.state == Health::Down);
             self.is_changed |= set_member(&mut self.down, node, down.is_some());
             let lacks_engine = down.as_ref().is_some_and(smr_model::NodeHealth::is_down_by_engine);
             self.is_changed |= set_member(&mut self.without_engine, node, lacks_engine);

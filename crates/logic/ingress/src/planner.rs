@@ -151,15 +151,13 @@ impl Planner {
             let replica = ReadyReplica {
                 has_ipv6: stored.has_ipv6,
                 is_unhealthy: stored.is_unhealthy,
-                role: stored
-                    .role
-                    .map(|it| if exposures.down.contains(node) { it.without_engine() } else { it }),
+                role: stored.role,
                 ..replica
             };
             ready.push((replica, stored.exposure.as_ref()));
         }
         ready.sort_by(|(one, _), (other, _)| one.cmp(other));
-        without_followers(ready)
+        without_followers(ready, exposures)
     }
 
     /// Other nodes learn late that a local replica is no longer ready, and send clients until then.
@@ -317,7 +315,7 @@ impl<'a> PortOwners<'a> {
 }
 
 /// Leaves only the primary of each object that has one. `ready` is sorted by key.
-fn without_followers(ready: Vec<Reported<'_>>) -> Vec<Reported<'_>> {
+fn without_followers<'a>(ready: Vec<Reported<'a>>, exposures: &Exposures) -> Vec<Reported<'a>> {
     if ready.iter().all(|(replica, _)| replica.role.is_none()) {
         return ready;
     }
@@ -325,7 +323,11 @@ fn without_followers(ready: Vec<Reported<'_>>) -> Vec<Reported<'_>> {
         ready.chunk_by(|(one, _), (other, _)| object_of(&one.key) == object_of(&other.key));
     let kept = objects.flat_map(|replicas| {
         let mut replicas = replicas.to_vec();
-        smr_model::keep_primary(&mut replicas, |(replica, _)| replica.role);
+        smr_model::keep_primary(
+            &mut replicas,
+            |(replica, _)| replica.role,
+            |(replica, _)| exposures.ready_since.get(&replica.node).copied(),
+        );
         replicas
     });
     kept.collect()

@@ -130,7 +130,7 @@ fn free_texts(status: &mut ReplicaStatus) -> Vec<&mut String> {
         engine_state: _, exit_code: _, restarts: _, quick_deaths: _, interrupted: _, started_at: _,
         retry_at: _, restart_token: _, restart_attempts: _, ports: _, route_ports: _, exposure: _,
         docker_name: _, open_routes: _, serving_state: _, role: _, member_set: _,
-        role_outdated_since: _,
+        role_outdated_since: _, first_followed_at: _,
         superseded_container_id: _, dependencies: _, addresses: _, serving: _, serving_v6: _,
     } = status;
     let mut texts: Vec<&mut String> = warnings.iter_mut().collect();

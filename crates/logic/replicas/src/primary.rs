@@ -77,8 +77,7 @@ impl<R: Records> Controller<R> {
         let status = &mut entry.replica.status;
         let Some(role) = status.role.as_mut().filter(|_| is_current) else { return };
         let was_outdated = status.role_outdated_since.take().is_some();
-        let first_failure = entry.known_follower.as_ref().filter(|it| it.0 == container);
-        let first_failure = first_failure.map(|it| it.1);
+        let first_failure = status.first_followed_at.filter(|at| Some(*at) >= status.started_at);
 
         let change = match result {
             Ok(()) if role.is_primary() && was_outdated => return self.report(key, Vec::new()),
@@ -89,7 +88,7 @@ impl<R: Records> Controller<R> {
                 event(key, now, "primary", "")
             }
             Err(why) => {
-                entry.known_follower = Some((container.to_owned(), first_failure.unwrap_or(now)));
+                status.first_followed_at = first_failure.or(Some(now));
                 if role.is_primary() {
                     *role = MemberRole::Follower { since: now };
                 }

@@ -51,8 +51,6 @@ pub(crate) struct ReplicaEntry {
     pub(crate) secret_rewrite: SecretRewrite,
     /// The check that the driver repeats for it.
     pub(crate) primary_check: Option<crate::PrimaryCheck>,
-    /// The last container that has failed that check, and when it first did.
-    pub(crate) known_follower: Option<(String, Timestamp)>,
 }
 
 pub(crate) struct Rendering {
@@ -125,7 +123,6 @@ impl ReplicaEntry {
             seed_sync: SeedSync::default(),
             secret_rewrite: SecretRewrite::default(),
             primary_check: None,
-            known_follower: None,
         }
     }
 

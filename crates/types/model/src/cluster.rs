@@ -107,6 +107,11 @@ impl NodeHealth {
     /// and their records carry no other indication of the cause.
     pub const ENGINE_AWAY: &str = "its container engine has not answered for";
 
+    /// Returns since when the node has been ready, or `Timestamp::MAX` while it is down.
+    pub fn ready_since(&self) -> Timestamp {
+        if self.state == Health::Down { Timestamp::MAX } else { self.since }
+    }
+
     /// Returns whether the node is down because its engine does not respond.
     pub fn is_down_by_engine(&self) -> bool {
         let is_by_engine = match self.cause {

@@ -299,6 +299,10 @@ pub struct ReplicaStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub role_outdated_since: Option<Timestamp>,
+    /// When it first failed the `primary` check. A time before `startedAt` is that of an earlier run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub first_followed_at: Option<Timestamp>,
     /// Whether its node is down, in which case `state` is the last one reported. Not stored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub node_down: bool,
@@ -479,6 +483,7 @@ impl ReplicaStatus {
             role: None,
             member_set: String::new(),
             role_outdated_since: None,
+            first_followed_at: None,
             node_down: false,
             serving_state: None,
             generation: 0,

@@ -88,6 +88,19 @@ fn a_primary_whose_engine_is_away_keeps_its_clients_until_another_one_passes() {
 }
 
 #[test]
+fn a_primary_whose_node_returns_does_not_take_back_its_clients() {
+    let mut cluster = Cluster::new();
+    cluster.define("db", json!({"replicas": 2, "members": {"primary": {}}}));
+    cluster.run(&key("db", 1), 1, role("primary", 1));
+    cluster.run(&key("db", 2), 2, json!({"name": "primary", "since": "2027-01-01T00:00:05Z"}));
+    assert_eq!(cluster.service("db"), [1]);
+
+    let returned = json!({"state": "ready", "since": "2027-01-01T00:00:09Z"});
+    cluster.write(HEALTH.path(1_u64), Some(returned));
+    assert_eq!(cluster.service("db"), [2]);
+}
+
+#[test]
 fn the_name_of_a_set_leads_to_the_primary_among_its_services() {
     let mut cluster = Cluster::new();
     for (node, name, state) in [(1, "a", "follower"), (2, "b", "primary")] {

@@ -1,5 +1,7 @@
 //! Which member of a set gets the clients.
 
+use std::cmp::Reverse;
+
 use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -39,15 +41,6 @@ impl MemberRole {
         since
     }
 
-    /// Returns the role of a member whose engine is away. Its container usually runs on, so its peers elect
-    /// nobody. It therefore keeps its clients, but loses them to any other primary.
-    pub fn without_engine(self) -> Self {
-        match self {
-            Self::Primary { .. } => Self::Primary { since: Timestamp::MAX, promoted: false },
-            Self::Follower { .. } => self,
-        }
-    }
-
     /// Returns whether it passes the check.
     pub fn is_primary(self) -> bool {
         matches!(self, Self::Primary { .. })
@@ -58,15 +51,31 @@ impl MemberRole {
 /// the one that was promoted last is right, and the other has yet to notice. One that has merely started as
 /// a primary, as a former Redis master does, displaces nobody: what it accepts would be discarded.
 ///
+/// While its node was down, any other primary had the clients. It therefore counts as started when that
+/// node became ready, which is `Timestamp::MAX` for a node that still is down.
+///
 /// A replica has no role if its release has no check. While a rollout adds one, such a replica may
 /// be the primary, so it keeps its clients until another one passes.
-pub fn keep_primary<T>(replicas: &mut Vec<T>, role: impl Fn(&T) -> Option<MemberRole>) {
-    let primaries = replicas.iter().filter_map(&role).filter(|it| it.is_primary());
-    let best = primaries.max_by_key(|it| match *it {
-        MemberRole::Primary { since, promoted: true } => (Some(since), None),
-        other => (None, Some(std::cmp::Reverse(other.since()))),
-    });
-    replicas.retain(|replica| role(replica) == best);
+pub fn keep_primary<T>(
+    replicas: &mut Vec<T>,
+    role: impl Fn(&T) -> Option<MemberRole>,
+    node_ready_since: impl Fn(&T) -> Option<Timestamp>,
+) {
+    let started = |since| (None, Some(Reverse(since)));
+    let rank = |replica: &T| {
+        let role = role(replica).filter(|it| it.is_primary())?;
+        let own = match role {
+            MemberRole::Primary { since, promoted: true } => (Some(since), None),
+            _ => started(role.since()),
+        };
+        let returned = node_ready_since(replica).filter(|at| *at > role.since());
+        Some((returned.map_or(own, started), own))
+    };
+
+    match replicas.iter().filter_map(rank).max() {
+        None => replicas.retain(|replica| role(replica).is_none()),
+        best => replicas.retain(|replica| rank(replica) == best),
+    }
 }
 
 /// A set that has not exactly one primary. Followers are healthy, so no replica's state shows that.
@@ -150,8 +159,29 @@ mod tests {
             (vec![follower, follower], vec![]),
             (vec![None, follower, None], vec![None, None]),
         ] {
-            keep_primary(&mut roles, |it| *it);
+            keep_primary(&mut roles, |it| *it, |_| None);
             assert_eq!(roles, kept);
+        }
+    }
+
+    #[test]
+    fn a_primary_whose_node_was_down_yields_to_one_that_had_the_clients_meanwhile() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let primary = |since, promoted, node_ready_since| {
+            (MemberRole::Primary { since: at(since), promoted }, node_ready_since)
+        };
+        let returned = primary(1, true, at(5));
+
+        for (winner, loser, why) in [
+            (primary(3, false, at(0)), returned, "it passed during the absence"),
+            (returned, primary(6, false, at(0)), "the other has merely started since"),
+            (primary(6, true, at(5)), primary(3, false, at(0)), "it was promoted after the return"),
+            (primary(9, false, at(0)), primary(1, true, Timestamp::MAX), "the node is still down"),
+            (returned, primary(2, false, at(5)), "both were away"),
+        ] {
+            let mut replicas = vec![loser, winner];
+            keep_primary(&mut replicas, |it| Some(it.0), |it| Some(it.1));
+            assert_eq!(replicas, [winner], "{why}");
         }
     }
 }
