@@ -26,6 +26,7 @@ const PULL_DEADLINE: Duration = Duration::from_mins(5);
 const JOB: &str = "wiki/web/image.update";
 const WEB: &str = "wiki/wiki-web-1";
 const IMAGE: &str = "localhost:5000/wiki/app:1";
+const WITH_DATA: &str = "x-backup: {to: ops/offsite, schedule: '@yearly'}\nvolumes: {data: }";
 
 /// Returns a project whose two services exit if their image is bad. `more` are further fields of `web`.
 fn project(top: &str, more: &str) -> String {
@@ -339,6 +340,93 @@ services:
     Ok(())
 }
 
+fn delete_everywhere(lab: &Lab, registry: &Registry<'_>, digest: &str) -> Result<()> {
+    registry.delete(digest)?;
+
+    let image = format!("/images/localhost:5000/wiki/app@{digest}");
+    let id = lab.docker().call("GET", &format!("{image}/json"), None)?["Id"].clone();
+    let id = id.as_str().context("no id")?;
+    lab.docker().call("DELETE", &format!("/images/{id}?force=true"), None).map(drop)
+}
+
+/// Rolls back to the first release, and returns the arguments of the restore that this advises.
+fn roll_back_to_first(node: &Client) -> Result<Vec<String>> {
+    let done = node.smrctl(&["rollback", "wiki", "--to", "1", "--yes"])?;
+    let text = format!("{}{}", done.stdout, done.stderr);
+    let advice = text.split('`').find_map(|it| it.strip_prefix("smrctl volume restore"));
+
+    let command = format!("volume restore {} --yes --wait", advice.context(text.clone())?);
+    Ok(command.split_whitespace().map(str::to_owned).collect())
+}
+
+#[test]
+fn an_update_is_undone_with_its_data_after_a_later_edit() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let Some(registry) = Registry::require(&lab, None) else { return Ok(()) };
+    publish(&registry, &["first", "good"])?;
+    let (node, _server) = backups::start(&lab)?;
+    deploy(&node, &project(WITH_DATA, "volumes: ['data:/data']"))?;
+    sh(&node, WEB, "echo old >/data/row")?;
+
+    move_tag(&registry, "good")?;
+    update(&node, "completed", "for `web`, `worker`");
+    deploy(&node, &project(WITH_DATA, "volumes: ['data:/data'], environment: [A=b]"))?;
+    sh(&node, WEB, "echo converted >/data/row")?;
+
+    let restore = roll_back_to_first(&node)?;
+    node.ok(&restore.iter().map(String::as_str).collect::<Vec<_>>())?;
+    wait_version(&node, "first")?;
+    assert_eq!(sh(&node, WEB, "cat /data/row")?, "old\n");
+    Ok(())
+}
+
+#[test]
+fn a_restore_does_not_stop_a_service_whose_rollback_has_no_image() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let Some(mut registry) = Registry::require(&lab, None) else { return Ok(()) };
+    publish(&registry, &["first", "good"])?;
+    let first = registry.tag("wiki/app:first", "1")?;
+    let (node, _server) = backups::start(&lab)?;
+    deploy(&node, &project(WITH_DATA, "volumes: ['data:/data']"))?;
+    sh(&node, WEB, "echo old >/data/row")?;
+
+    move_tag(&registry, "good")?;
+    update(&node, "completed", "for `web`, `worker`");
+    wait_version(&node, "good")?;
+    sh(&node, WEB, "echo new >/data/row")?;
+    let container = lab.docker().inspect("wiki-web-1")?;
+
+    // A rollback passes if the registry does not say that the image is gone.
+    delete_everywhere(&lab, &registry, &first)?;
+    registry.stop()?;
+    let restore = roll_back_to_first(&node)?;
+    let refused = node.smrctl(&restore.iter().map(String::as_str).collect::<Vec<_>>())?;
+    assert!(refused.code == 1 && refused.stderr.contains("could not start again"), "{refused:?}");
+
+    let after = lab.docker().inspect("wiki-web-1")?;
+    assert_eq!((&after["Id"], &after["State"]), (&container["Id"], &container["State"]));
+    assert_eq!(sh(&node, WEB, "cat /data/row")?, "new\n");
+    Ok(())
+}
+
+#[test]
+fn the_rollouts_own_rollback_of_a_failed_pull_offers_no_restore() -> Result<()> {
+    let Some(lab) = Lab::require() else { return Ok(()) };
+    let Some(registry) = Registry::require(&lab, None) else { return Ok(()) };
+    publish(&registry, &["first", "incomplete"])?;
+    let (node, _server) = backups::start(&lab)?;
+    let more = "volumes: ['data:/data'], deploy: {update_config: {failure_action: rollback}}";
+    let file = project(WITH_DATA, more);
+    deploy(&node, file.split("  worker:").next().context("no service")?)?;
+
+    move_tag(&registry, "incomplete")?;
+    registry.delete(&registry.top_layer()?)?;
+    update(&node, "failed", "It never ran, and was rolled back");
+    assert!(!last_run(&node)?.1.contains("restore"));
+    assert_eq!(sh(&node, WEB, "cat /version")?, "first\n");
+    Ok(())
+}
+
 #[test]
 fn an_image_that_the_registry_has_lost_costs_neither_writes_nor_the_service() -> Result<()> {
     let Some(lab) = Lab::require() else { return Ok(()) };
@@ -346,8 +434,7 @@ fn an_image_that_the_registry_has_lost_costs_neither_writes_nor_the_service() ->
     publish(&registry, &["first", "good", "incomplete"])?;
     let first = registry.tag("wiki/app:first", "1")?;
     let (node, _server) = backups::start(&lab)?;
-    let top = "x-backup: {to: ops/offsite, schedule: '@yearly'}\nvolumes: {data: }";
-    deploy(&node, &project(top, "volumes: ['data:/data']"))?;
+    deploy(&node, &project(WITH_DATA, "volumes: ['data:/data']"))?;
 
     move_tag(&registry, "good")?;
     update(&node, "completed", "for `web`, `worker`");
@@ -359,12 +446,7 @@ fn an_image_that_the_registry_has_lost_costs_neither_writes_nor_the_service() ->
     assert!(!last_run(&node)?.1.contains("restore"));
     wait_version(&node, "good")?;
 
-    registry.delete(&first)?;
-    let image = format!("/images/localhost:5000/wiki/app@{first}");
-    let id = lab.docker().call("GET", &format!("{image}/json"), None)?["Id"].clone();
-    let id = id.as_str().context("no id")?;
-    lab.docker().call("DELETE", &format!("/images/{id}?force=true"), None)?;
-
+    delete_everywhere(&lab, &registry, &first)?;
     let refused = node.ok(&["rollback", "wiki", "--to", "1", "--yes"]).unwrap_err();
     assert!(format!("{refused:#}").contains("neither a node nor its registry"), "{refused:#}");
     wait_version(&node, "good")

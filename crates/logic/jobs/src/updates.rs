@@ -10,13 +10,13 @@ mod endings;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::{cmp::Ordering, collections::BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use smr_model::{
-    ImageCheck, ImageUpdate, JobRun,
+    ImageCheck, ImageState, ImageUpdate, JobRun,
     JobRunState::{self, Failed, Skipped},
-    ReleaseState, ReleaseStatus,
+    ReleaseState, ReleaseStatus, ReplicaStatus,
     spec::AutoUpdate,
 };
 
@@ -63,6 +63,22 @@ pub struct Released {
     pub status: ReleaseStatus,
     /// Whether its replicas show that none has got as far as a container.
     pub has_never_run: bool,
+}
+
+/// Returns whether a replica is known to have started no container of a generation that was stored at `time`.
+pub fn has_never_run(replica: &ReplicaStatus, generation: u64, time: Timestamp) -> bool {
+    !replica.node_down
+        && match replica.generation.cmp(&generation) {
+            Ordering::Less => true,
+            Ordering::Equal => {
+                matches!(replica.image_state, ImageState::Pulling | ImageState::Failed)
+            }
+            // It was rolled back, and still has the container from before.
+            Ordering::Greater => {
+                replica.started_at < Some(time)
+                    && replica.past.iter().all(|it| it.generation < generation)
+            }
+        }
 }
 
 /// How far the backup of an update has got, or before that, whether it can begin.

@@ -174,6 +174,8 @@ pub enum Failure {
     AllFilesExcluded,
     /// A restore cannot read its snapshot.
     NotVerified(Box<Self>),
+    /// A restore cannot get the image with which the running replica would start again.
+    NoImage(Box<Self>),
     /// A restore cannot save the data that it would replace.
     NotSaved(Box<Self>),
     /// The state of a restore cannot be stored.
@@ -349,6 +351,9 @@ impl Failure {
             }
             Self::NotVerified(cause) => {
                 format!("nothing was changed, because the snapshot cannot be read: {}; `--snapshot` chooses another", cause.describe(mask))
+            }
+            Self::NoImage(cause) => {
+                format!("nothing was changed, because the replica could not start again: {}; push that image again, or deploy another version", cause.describe(mask))
             }
             Self::NotSaved(cause) => {
                 format!("nothing was changed, because the present data cannot be saved: {}; `--no-save` replaces it without that", cause.describe(mask))

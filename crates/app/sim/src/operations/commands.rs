@@ -268,6 +268,7 @@ impl World {
             | RestoreCommand::AwaitReplica
             | RestoreCommand::SaveDump
             | RestoreCommand::Download
+            | RestoreCommand::FetchImage
             | RestoreCommand::LoadIntoScratch
             | RestoreCommand::LoadInPlace
             | RestoreCommand::LoadOnline

@@ -4,12 +4,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use smr_jobs::updates::{
-    Attempt, BackupProgress, Ending, ImageUser, Released, UpdateFacts, UpdateStep, next_step,
+    Attempt, BackupProgress, Ending, ImageUser, Released, UpdateFacts, UpdateStep, has_never_run,
+    next_step,
 };
 use smr_keyspace::{IMAGE_CHECKS, JOB_RUNS, OBJECTS};
 use smr_model::{
-    DataJob, ImageCheck, ImageState, ImageUpdate, JobRun, JobRunState, Kind, Mask, ObjectKey,
-    ReleaseState, ReplicaStatus, UPDATE_JOB,
+    DataJob, ImageCheck, ImageUpdate, JobRun, JobRunState, Kind, Mask, ObjectKey, ReleaseState,
+    Spec, UPDATE_JOB,
 };
 use smr_operations::{Plan, RunKey};
 use smr_planning::{Actor, Answers, ApplyRequest, ComposeInput, Precondition, Resolved};
@@ -195,7 +196,11 @@ impl<'a> ImagesHandle<'a> {
 
         let (generation, time) = (object.generation, object.updated);
         let (_, replicas) = self.control.replicas().replica_views(Some(group), Some(name))?;
-        let has_never_run = replicas.iter().all(|it| lacks_image(&it.status, generation));
+        // An init container runs beside the previous container, and a rollback leaves no trace of it.
+        let has_init = matches!(object.definition.spec, Spec::Containers(_, Some(_)));
+        let has_never_run = replicas.iter().map(|it| &it.status).all(|it| {
+            has_never_run(it, generation, time) && !(has_init && it.generation > generation)
+        });
         Ok(Some(Released { generation, time, status, has_never_run }))
     }
 
@@ -349,13 +354,6 @@ impl<'a> ImagesHandle<'a> {
             Err(error) => Err(error.to_string()),
         }
     }
-}
-
-/// Returns whether a replica has yet to get the image of a generation. After a rollback, that is unknown.
-fn lacks_image(replica: &ReplicaStatus, generation: u64) -> bool {
-    let is_pulling = matches!(replica.image_state, ImageState::Pulling | ImageState::Failed);
-    !replica.node_down
-        && (replica.generation < generation || replica.generation == generation && is_pulling)
 }
 
 fn outcome(result: Result<(), String>) -> Attempt {

@@ -1,7 +1,6 @@
 //! Refuses a rollback to an image that its registry has deleted, and that no node has.
 //!
-//! The rollback would only wait, but a restore that follows it would stop the service for good. A
-//! rollback is urgent, so any doubt lets it pass.
+//! Such a rollback would wait for ever. A rollback is urgent, so any doubt lets it pass.
 
 use futures_util::future::join_all;
 use smr_model::Spec;

@@ -316,3 +316,20 @@ fn no_fault_releases_an_image_twice_or_without_a_recent_backup() {
     }
     assert!(releases > 300, "only {releases} releases were tried");
 }
+
+#[test]
+fn after_a_rollback_only_the_container_from_before_shows_that_an_image_never_ran() {
+    let at = |second| Timestamp::from_second(second).unwrap();
+    let new = ReplicaStatus::new(smr_model::ReplicaKey::new("wiki", "web", 1), "n", 1, at(0));
+    let kept = ReplicaStatus { generation: 3, started_at: Some(at(1)), ..new };
+    let failed = smr_model::PastContainer { generation: 2, ..Default::default() };
+
+    assert!(has_never_run(&kept, 2, at(5)));
+    for other in [
+        ReplicaStatus { started_at: Some(at(6)), ..kept.clone() },
+        ReplicaStatus { past: vec![failed], ..kept.clone() },
+        ReplicaStatus { node_down: true, ..kept.clone() },
+    ] {
+        assert!(!has_never_run(&other, 2, at(5)), "{other:?}");
+    }
+}

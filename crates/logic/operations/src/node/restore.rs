@@ -30,6 +30,8 @@ pub enum RestoreCommand {
     Verify,
     /// Like `Verify`, and stages what it reads, so that the switch does not depend on the target.
     Download,
+    /// Fetches the image with which a running replica will start again, so that its stop is not for good.
+    FetchImage,
     /// Stops the writers, and lets none start.
     StopWriters,
     /// Makes a snapshot of the volumes, unless they are empty.
@@ -66,29 +68,31 @@ pub enum RestoreCommand {
 impl Restore {
     /// Begins a restore of files. Lost data has nothing that a damaged snapshot could make worse.
     pub fn of_files(is_lost: bool, can_stage: bool) -> Self {
-        use RestoreCommand::{CheckWritable, CopyBack, Download, SaveFiles, StopWriters, Verify};
+        use RestoreCommand::{
+            CheckWritable, CopyBack, Download, FetchImage, SaveFiles, StopWriters, Verify,
+        };
         if is_lost {
             return Self::switching(&[StopWriters, SaveFiles], &[CopyBack]);
         }
         let read = if can_stage { Download } else { Verify };
-        Self::switching(&[CheckWritable, read, StopWriters, SaveFiles], &[CopyBack])
+        Self::switching(&[CheckWritable, read, FetchImage, StopWriters, SaveFiles], &[CopyBack])
     }
 
     /// Begins a restore of a dump. It saves files, because the database may be unable to make a dump.
     pub fn of_dump(is_lost: bool, can_stage: bool) -> Self {
         use RestoreCommand::{
-            CheckWritable, CopyBack, LoadInPlace, LoadIntoScratch, SaveFiles, SettleData,
-            StopWriters, Verify,
+            CheckWritable, CopyBack, FetchImage, LoadInPlace, LoadIntoScratch, SaveFiles,
+            SettleData, StopWriters, Verify,
         };
         let restore = if can_stage {
             Self::switching(
-                &[CheckWritable, Verify, StopWriters, SaveFiles, LoadIntoScratch],
+                &[CheckWritable, Verify, FetchImage, StopWriters, SaveFiles, LoadIntoScratch],
                 &[CopyBack],
             )
         } else {
             // Nothing starts on lost volumes, not even the container that loads them.
             let switch = [SettleData { is_complete: false }, LoadInPlace];
-            Self::switching(&[CheckWritable, Verify, StopWriters, SaveFiles], &switch)
+            Self::switching(&[CheckWritable, Verify, FetchImage, StopWriters, SaveFiles], &switch)
         };
         if is_lost { restore.without(&[CheckWritable]) } else { restore }
     }
@@ -191,6 +195,7 @@ impl Machine for Restore {
             }
             RestoreCommand::Verify => step.showing("verifying the snapshot"),
             RestoreCommand::Download => step.showing("downloading the snapshot"),
+            RestoreCommand::FetchImage => step.showing("fetching the image"),
             RestoreCommand::StopWriters => step.showing("stopping the replica"),
             RestoreCommand::SaveFiles => step.showing("saving the current data"),
             RestoreCommand::AwaitReplica => step.showing("waiting for the replica"),

@@ -278,3 +278,20 @@ impl Replica {
         reused.into_iter().map(warning).collect()
     }
 }
+
+impl Replica {
+    /// Returns the pull for the image of the successor, if an outdated container runs until that has one.
+    pub fn successor_pull(&self) -> Option<Action> {
+        let target = self.wanted.as_ref()?.target.as_ref().ok()?;
+        let mut containers = self.main.iter().chain(&self.previous);
+        let is_waiting = containers.any(|it| it.is_running() && it.spec_hash != target.main_hash);
+
+        is_waiting.then(|| Action::Pull {
+            role: Role::Main,
+            image: target.rendered.main.image.clone(),
+            auth: target.rendered.auth.clone(),
+            from_registry: target.rendered.pull != PullPolicy::Never,
+            if_missing: true,
+        })
+    }
+}

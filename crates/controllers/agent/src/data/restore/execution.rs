@@ -11,7 +11,7 @@ use smr_operations::{Failure, Restore, RestoreCommand};
 use smr_reconcile::{Cause, OneOff};
 
 use crate::data::{
-    Backups, Result,
+    Backups, Result, action_failed,
     dump::{DumpLoad, Effect, PresentVolume},
     series::source_of,
     shell,
@@ -148,6 +148,7 @@ impl<'a> Execution<'a> {
             RestoreCommand::Download => {
                 backups.download(snapshot).await.map(keep_staged).map_err(not_verified)
             }
+            RestoreCommand::FetchImage => self.fetch_image().await,
             RestoreCommand::StopWriters => {
                 work.refuse_neighbours(coverage.mounts()).await?;
                 // The restores of other parts may share a volume, and must go on.
@@ -220,6 +221,17 @@ impl<'a> Execution<'a> {
                     .map_err(with_way_back)
             }
         }
+    }
+
+    async fn fetch_image(&self) -> Result {
+        let work = self.backups.work;
+        let key = work.replica.clone();
+        let pull =
+            work.jobs.controller.ask(move |replicas| replicas.replica(&key)?.successor_pull());
+        let Some(pull) = pull.await else { return Ok(()) };
+
+        let pulled = work.jobs.runner.run_action(work.replica, pull).await;
+        pulled.map_err(|error| Failure::NoImage(Box::new(action_failed(error))))
     }
 
     /// Awaits a decision that makes the restored volumes count as data. The project's later edits must
