@@ -112,7 +112,11 @@ fn start_node<'rig>(rig: &'rig Rig, binary: &Path) -> Result<Cluster<'rig>> {
         websockets::HOST,
         websockets::PORT
     );
-    cluster[1].apply(&traffic::nginx(rig, 1, "web", &routes)?)?;
+    let file = cluster[1].file("web.yaml", &traffic::nginx(rig, 1, "web", &routes)?)?;
+
+    // `--wait` would wait for the port of the WebSockets, which opens later.
+    cluster[1].ok(&["apply", &file])?;
+    cluster.wait_running("the backend", BACKEND, traffic::PATIENCE, |it| !it.is_empty())?;
     Ok(cluster)
 }
 

@@ -7,25 +7,25 @@ use std::{
 };
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::CancellationToken;
+
+use crate::Cancellation;
 
 /// A stream whose reads and writes fail once its token is cancelled.
 pub struct Abortable<S> {
     inner: S,
-    abort: CancellationToken,
     /// Wakes a pending read on cancellation. Every user of a stream eventually reads.
-    wake: Pin<Box<WaitForCancellationFutureOwned>>,
+    abort: Cancellation,
 }
 
 impl<S> Abortable<S> {
     /// Wraps `inner` so that it fails when `abort` is cancelled.
     pub fn new(inner: S, abort: CancellationToken) -> Self {
-        let wake = Box::pin(abort.clone().cancelled_owned());
-        Self { inner, abort, wake }
+        Self { inner, abort: Cancellation::new(abort) }
     }
 
     fn check(&self) -> io::Result<()> {
-        if self.abort.is_cancelled() {
+        if self.abort.has_happened() {
             Err(io::ErrorKind::ConnectionAborted.into())
         } else {
             Ok(())
@@ -39,7 +39,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Abortable<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.wake.as_mut().poll(context).is_ready() {
+        if Pin::new(&mut self.abort).poll(context).is_ready() {
             return Poll::Ready(self.check());
         }
         Pin::new(&mut self.inner).poll_read(context, buffer)

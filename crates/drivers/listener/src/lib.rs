@@ -16,6 +16,7 @@
 mod abortable;
 mod accept;
 mod admission;
+mod cancellation;
 mod connection;
 mod counted;
 mod error;
@@ -30,6 +31,7 @@ mod socket;
 pub use abortable::Abortable;
 pub use accept::accept;
 pub use admission::{Admission, ClientId, Pass, Permit, Priority, Quota, Quotas, Refusal};
+pub use cancellation::Cancellation;
 pub use connection::{Connection, ShutdownSignals, Stream, UnauthenticatedPermits};
 pub use counted::{Counted, CountedBody};
 pub use error::Error;

@@ -17,6 +17,7 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
+use smr_listener::Cancellation;
 use tokio::{
     net::TcpStream,
     time::{Instant, sleep, sleep_until, timeout},
@@ -237,7 +238,7 @@ async fn drive<C: Future<Output = hyper::Result<()>>>(
     // Requests do not move the timer. It fires at least once in the shortest timeout instead.
     let interval = limits.header_timeout.min(limits.idle_timeout).min(limits.send_timeout);
     let mut timer = pin!(sleep_until(Instant::now() + interval));
-    let mut shutdown = pin!(shutdown.cancelled());
+    let mut shutdown = Cancellation::new(shutdown.clone());
     let mut is_closing = false;
     loop {
         tokio::select! {

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use smr_listener::Cancellation;
 use socket2::SockRef;
 use tokio::{
     net::TcpListener,
@@ -34,8 +35,14 @@ struct Tasks {
 
 impl Tasks {
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        // Polling a token locks it, so each task gets its own.
-        self.tracker.spawn(self.abort.child_token().run_until_cancelled_owned(Box::pin(task)));
+        let (abort, task) = (Cancellation::new(self.abort.clone()), Box::pin(task));
+        self.tracker.spawn(async move {
+            tokio::select! {
+                biased;
+                () = abort => {}
+                () = task => {}
+            }
+        });
     }
 }
 

@@ -290,8 +290,7 @@ impl Upstream {
 
     async fn open_socket(&self, protocol: Protocol) -> io::Result<Box<dyn Socket>> {
         let stream = self.connect_tcp().await?;
-        // Polling a token locks it, so each socket gets its own.
-        let lost = self.lost.child_token();
+        let lost = self.lost.clone();
         let socket: Box<dyn Socket> = match &self.endpoint.tls_host {
             Some(host) => {
                 let verifier = match &self.endpoint.cas {

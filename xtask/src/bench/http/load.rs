@@ -11,6 +11,30 @@ use crate::{
 };
 
 const CIPHER: &str = "TLS_AES_128_GCM_SHA256";
+/// A machine's OpenSSL may prefer P-384, whose few handshakes would take a tenth of a round.
+const KEY_EXCHANGE: &str = "X25519";
+
+/// What Chrome sends when a visitor with a session follows a link.
+const BROWSER_HEADERS: [&str; 14] = [
+    r#"sec-ch-ua: "Chromium";v="156", "Not(A:Brand";v="24""#,
+    "sec-ch-ua-mobile: ?0",
+    r#"sec-ch-ua-platform: "Linux""#,
+    "Upgrade-Insecure-Requests: 1",
+    "User-Agent: Mozilla/5.0 (X11; Linux x86_64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/156.0.0.0 Safari/537.36",
+    "Accept: text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8",
+    "Sec-Fetch-Site: same-origin",
+    "Sec-Fetch-Mode: navigate",
+    "Sec-Fetch-User: ?1",
+    "Sec-Fetch-Dest: document",
+    "Referer: https://tls.test/products?page=2",
+    "Accept-Encoding: gzip, deflate, br, zstd",
+    "Accept-Language: en-US,en;q=0.9",
+    "Cookie: session=6f1c2a9e4b7d80355e21c9a0d4f3b768; theme=dark; consent=necessary",
+];
+
+fn header_arguments() -> impl Iterator<Item = &'static str> {
+    BROWSER_HEADERS.into_iter().flat_map(|header| ["--header", header])
+}
 
 /// HTTPS requests for one path, one at a time on each connection.
 pub(super) struct Load {
@@ -61,7 +85,7 @@ fn h2load(dir: &Path, proxy: &Proxy, url: &str, seconds: u32, is_http2: bool) ->
     let mut h2load = command(proxy.client, "h2load");
     h2load.args(["--clients", CONNECTIONS, "--duration", &seconds.to_string()]);
     h2load.args((!is_http2).then_some("--h1")).arg("--log-file").arg(&log);
-    h2load.args(["--tls13-ciphers", CIPHER]);
+    h2load.args(["--tls13-ciphers", CIPHER, "--groups", KEY_EXCHANGE]).args(header_arguments());
     h2load.args(["--connect-to", &format!("{}:{}", proxy.address, proxy.https_port), url]);
     let report = output(&mut h2load)?;
     let used_http2 = report.contains("Application protocol: h2");
@@ -96,9 +120,13 @@ fn wrk(dir: &Path, proxy: &Proxy, url: &str, seconds: u32) -> Result<Responses> 
     );
     fs::write(&script, lua)?;
     let sections = "openssl_conf = init\n[init]\nssl_conf = ssl\n[ssl]\nsystem_default = tls";
-    fs::write(&openssl, format!("{sections}\n[tls]\nCiphersuites = {CIPHER}\n"))?;
+    fs::write(
+        &openssl,
+        format!("{sections}\n[tls]\nCiphersuites = {CIPHER}\nGroups = {KEY_EXCHANGE}\n"),
+    )?;
     let mut wrk = command(proxy.client, "wrk");
     wrk.args(["--threads", "1", "--connections", CONNECTIONS, "--duration", &seconds.to_string()]);
+    wrk.args(header_arguments());
     parse_wrk(&output(wrk.env("OPENSSL_CONF", openssl).arg("--script").arg(script).arg(url))?)
 }
 

@@ -55,7 +55,7 @@ pub(super) fn print(proxies: &[Proxy], columns: &[Column]) {
         let header: Vec<_> = [title].into_iter().chain(LOADS.map(|it| it.name)).collect();
         table(&header, &rows);
     };
-    let cpu_targets = [(Kind::InC, Target::AtMost(1.15)), (Kind::InGo, Target::AtMost(0.5))];
+    let cpu_targets = [(Kind::InC, Target::AtMost(1.0)), (Kind::InGo, Target::AtMost(0.5))];
     print(["CPU time per request, µs", "CPU"], 0, |it| it.cpu_micros, f64::min, &cpu_targets);
     print(
         ["Requests per second", "rate"],
