@@ -20,7 +20,8 @@ use crate::run::output;
 const PEER_NETWORK: &str = "10.89.0.";
 
 /// A tunnel from the first host to the second.
-struct Tunnel {
+struct Tunnel<'rig> {
+    rig: &'rig Rig,
     address: String,
     /// The processes at both ends.
     pids: [u32; 2],
@@ -31,28 +32,35 @@ pub(super) fn overlay(rest: &[&str]) -> Result<()> {
     let rounds = Rounds::parse(rest)?;
     super::prepare()?;
     let program = CurrentProgram::WIREGUARD_GO.program()?;
-    let rig = Rig::start(2).context("cannot start a rig")?;
-    let cluster = Cluster::form_binary(&rig, &super::binary()?, "")?;
-    eventually(&rig, 1, "umask 077; wg genkey >key1; wg genkey >key2")?;
-    let peers = [start_peer(&rig, &program, 1)?, start_peer(&rig, &program, 2)?];
-    let link: Value =
-        serde_json::from_str(&eventually(&rig, 2, "ip -4 -j address show smr0 | grep local")?)?;
-    let address = link[0]["addr_info"][0]["local"].as_str().context("`smr0` has no address")?;
-    let tunnels = [
-        Tunnel { address: address.to_owned(), pids: [1, 2].map(|host| cluster[host].pid()) },
-        Tunnel { address: format!("{PEER_NETWORK}2"), pids: peers.each_ref().map(Server::pid) },
-    ];
+    let binaries = super::binaries()?;
+    let rigs = binaries.iter().map(|_| Rig::start(2).context("cannot start a rig"));
+    let rigs = rigs.collect::<Result<Vec<_>>>()?;
+
+    let rig = &rigs[0];
+    eventually(rig, 1, "umask 077; wg genkey >key1; wg genkey >key2")?;
+    let peers = [start_peer(rig, &program, 1)?, start_peer(rig, &program, 2)?];
+    let (address, pids) = (format!("{PEER_NETWORK}2"), peers.each_ref().map(Server::pid));
+    let (mut tunnels, mut clusters) = (vec![Tunnel { rig, address, pids }], Vec::new());
+    for ((_, binary), rig) in binaries.iter().zip(&rigs) {
+        let cluster = Cluster::form_binary(rig, binary, "")?;
+        tunnels.push(Tunnel::of_nodes(rig, &cluster)?);
+        clusters.push(cluster);
+    }
     for tunnel in &tunnels {
-        eventually(&rig, 1, &format!("ping -c1 -W1 {}", tunnel.address))?;
+        eventually(tunnel.rig, 1, &format!("ping -c1 -W1 {}", tunnel.address))?;
     }
     say_load();
+
     let mut rows = Vec::new();
     for (name, streams) in [("1 stream", 1), ("4 streams", 4)] {
-        let samples = rounds.samples(&tunnels, |it| it.measure(&rig, streams, rounds.seconds))?;
+        let samples = rounds.samples(&tunnels, |it| it.measure(streams, rounds.seconds))?;
         let units = [("Gbit/s", Target::AtLeast(2.5)), ("CPU seconds per Gbit", Target::None)];
+
         for (figure, (unit, target)) in units.into_iter().enumerate() {
-            let figures = [0, 1].map(|tunnel| samples[tunnel].iter().map(|it| it[figure]));
-            rows.push(comparison(&format!("{name}, {unit}"), figures, target));
+            for (own, prefix) in samples[1..].iter().zip(["", "before: "]) {
+                let figures = [own, &samples[0]].map(|all| all.iter().map(|it| it[figure]));
+                rows.push(comparison(&format!("{prefix}{name}, {unit}"), figures, target));
+            }
         }
     }
     let peer = format!("wireguard-go {}", program_version(&program, "--version")?);
@@ -60,9 +68,18 @@ pub(super) fn overlay(rest: &[&str]) -> Result<()> {
     Ok(())
 }
 
-impl Tunnel {
+impl<'rig> Tunnel<'rig> {
+    fn of_nodes(rig: &'rig Rig, cluster: &Cluster<'_>) -> Result<Self> {
+        let link = eventually(rig, 2, "ip -4 -j address show smr0 | grep local")?;
+        let link: Value = serde_json::from_str(&link)?;
+        let address = link[0]["addr_info"][0]["local"].as_str().context("`smr0` has no address")?;
+
+        Ok(Self { rig, address: address.to_owned(), pids: [1, 2].map(|host| cluster[host].pid()) })
+    }
+
     /// Returns the throughput, and the CPU time of both ends per Gbit.
-    fn measure(&self, rig: &Rig, streams: u32, seconds: u32) -> Result<[f64; 2]> {
+    fn measure(&self, streams: u32, seconds: u32) -> Result<[f64; 2]> {
+        let rig = self.rig;
         let used = || -> Result<f64> {
             self.pids.iter().map(|pid| Ok(cpu::process_cpu_time(*pid)?.as_secs_f64())).sum()
         };

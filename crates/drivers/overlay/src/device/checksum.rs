@@ -4,17 +4,17 @@
 ///
 /// The sum is kept in native byte order; [`fold`] converts it to wire order.
 pub(super) fn add(data: &[u8], sum: u64) -> u64 {
-    let mut sum = sum;
     let (words, rest) = data.as_chunks();
-    for word in words {
-        sum += u64::from(u32::from_ne_bytes(*word));
-    }
-    if !rest.is_empty() {
-        let mut word = [0; 4];
-        word[..rest.len()].copy_from_slice(rest);
-        sum += u64::from(u32::from_ne_bytes(word));
-    }
-    sum
+    let mut last = [0; 8];
+    last[..rest.len()].copy_from_slice(rest);
+
+    // Vector additions have no carry. The wrapped total and the sum of the high halves give that of the low ones.
+    let add_word = |(total, high): (u64, u64), word: &[u8; 8]| {
+        let word = u64::from_ne_bytes(*word);
+        (total.wrapping_add(word), high + (word >> 32))
+    };
+    let (total, high) = words.iter().fold(add_word((0, 0), &last), add_word);
+    sum + high + total.wrapping_sub(high << 32)
 }
 
 /// Folds a sum into 16 bits in wire order, without inverting it.
