@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use super::page;
 use crate::paths;
 
-/// The least favourable of the ratios that a section has for one thing.
+/// The least favourable of the figures that a section has for one thing.
 struct Headline {
     label: &'static str,
     section: &'static str,
@@ -16,7 +16,7 @@ struct Headline {
     is_rate: bool,
 }
 
-const HEADLINES: [Headline; 6] = [
+const HEADLINES: [Headline; 8] = [
     Headline {
         label: "time to start replicas, to Docker Swarm",
         section: "services",
@@ -33,6 +33,18 @@ const HEADLINES: [Headline; 6] = [
         label: "time to recover from a lost node, to Docker Swarm",
         section: "failover",
         cells: (&["worker cut", "leader cut"], &[3]),
+        is_rate: false,
+    },
+    Headline {
+        label: "seconds that a shop's visitor waits in a release or a reboot",
+        section: "survive",
+        cells: (&["`apply`", "`reboot`", "`standby`"], &[3]),
+        is_rate: false,
+    },
+    Headline {
+        label: "the same, when the database's server loses power",
+        section: "survive",
+        cells: (&["`power-cut`"], &[3]),
         is_rate: false,
     },
     Headline {
@@ -66,7 +78,7 @@ pub(super) fn write(results: &str) -> Result<()> {
 
 fn render(results: &str) -> Result<String> {
     let mut table =
-        "| Benchmark | smr ÷ baseline: median and range | Better is |\n| --- | --- | --- |\n"
+        "| Benchmark | Seconds, or smr ÷ baseline: median and range | Better is |\n| --- | --- | --- |\n"
             .to_owned();
     for Headline { label, section, cells: (starts, columns), is_rate } in HEADLINES {
         let rows = page::rows(results, section)?;
