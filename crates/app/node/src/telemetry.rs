@@ -81,7 +81,7 @@ fn write_problem_metrics(control: &Control, runtime: &Runtime, text: &mut String
         return;
     }
     // Local reads complete immediately.
-    let Some(Ok(problems)) = runtime.alerts.problems().now_or_never() else { return };
+    let Some(Ok(problems)) = runtime.alerts.problems(None).now_or_never() else { return };
 
     let _ = writeln!(text, "# TYPE smr_problems gauge\nsmr_problems {}", problems.len());
     if !problems.is_empty() {

@@ -43,6 +43,9 @@ impl Client {
 
     /// Lists what is wrong now.
     pub async fn problems(&self) -> Result<AlertList, Error> {
-        self.call(&endpoints::LIST_PROBLEMS, [], &(), ()).await
+        self.list_of_group(
+            |it| async move { self.call(&endpoints::LIST_PROBLEMS, [], &it, ()).await },
+        )
+        .await
     }
 }

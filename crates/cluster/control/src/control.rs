@@ -203,14 +203,15 @@ impl Control {
 
     pub(crate) fn stored_object(&self, key: &ObjectKey) -> Result<Option<DecryptedObject>, Error> {
         let Some(kv) = self.raw_row(&OBJECTS.key(key))? else { return Ok(None) };
+        Ok(Some(Arc::unwrap_or_clone(self.decode_cached(&kv)?)))
+    }
 
+    pub(crate) fn decode_cached(&self, kv: &KeyValue) -> Result<Arc<DecryptedObject>, Error> {
         // Decoding is faster than waiting for a scan of all objects.
         let cache = self.inner.object_cache.try_lock().ok();
         let cached = cache.and_then(|it| it.get(&kv.key).cloned());
-        match cached.filter(|it| self.is_decoded_from(it, &kv)) {
-            Some(object) => Ok(Some(Arc::unwrap_or_clone(object))),
-            None => self.decode(&kv).map(Some),
-        }
+        let cached = cached.filter(|it| self.is_decoded_from(it, kv));
+        cached.map_or_else(|| self.decode(kv).map(Arc::new), Ok)
     }
 
     /// In a mirror, an outline becomes a full record without a new revision.

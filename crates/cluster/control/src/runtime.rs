@@ -249,7 +249,7 @@ pub trait AlertReceivers: Send + Sync {
     async fn test(&self) -> Result<AlertTest, ApiError>;
 
     /// Returns what is wrong according to this node's copy of the state.
-    async fn problems(&self) -> Result<Vec<Alert>, ApiError>;
+    async fn problems(&self, group: Option<&str>) -> Result<Vec<Alert>, ApiError>;
 
     /// Validates a receiver, sends it a test message from this node if `tests` is set, and stores it.
     async fn add(

@@ -1,6 +1,6 @@
 //! The handle through which a node lists problems, and tests and adds receivers.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use jiff::{SignedDuration, Timestamp};
@@ -8,6 +8,7 @@ use smr_cluster_admin::ControlExt as _;
 use smr_config::{Alerts, Receiver};
 use smr_control::{Control, Error};
 use smr_keyspace::{RELEASES, TROUBLES};
+use smr_model::{ProblemScope, ReplicaStatus};
 use smr_wire::{
     Alert, AlertAnswer, AlertReceiver, AlertTest, ApiError, Code, ReceiverChanged, ReceiverSpec,
     ReplicaQuery,
@@ -52,8 +53,8 @@ impl Alerting {
     }
 
     /// Returns what is wrong now, by this node's copy of the state. Unlike alerts, these begin and end
-    /// without a delay.
-    pub async fn problems(&self) -> Result<Vec<Alert>, Error> {
+    /// without a delay. With a group, those that concern only other groups are left out.
+    pub async fn problems(&self, group: Option<&str>) -> Result<Vec<Alert>, Error> {
         let now = Timestamp::now();
         let mut stored = self.control.events().stored_alerts()?;
         stored.items.retain(|alert| alert.ended.is_none());
@@ -69,7 +70,7 @@ impl Alerting {
             ..ClusterView::default()
         };
         view.read_certificates(&self.control, now).await?;
-        view.read(&self.control, now).await?;
+        view.read(&self.control, group, now).await?;
 
         // They come first, because one command ends most of the others.
         let mut problems = Vec::new();
@@ -79,6 +80,7 @@ impl Alerting {
             problems = view.stranded_projects(&volumes, now);
         }
         problems.extend(view.problems(stored.items, now));
+        problems.retain(|problem| group.is_none_or(|group| may_concern(problem, group)));
         Ok(problems)
     }
 
@@ -182,8 +184,17 @@ impl ClusterView {
         Ok(())
     }
 
-    pub(crate) async fn read(&mut self, control: &Control, now: Timestamp) -> Result<(), Error> {
-        self.replicas = control.replicas().list(&ReplicaQuery::default()).await?.items;
+    /// With a group, the view is right only for the problems that [`may_concern`] it.
+    pub(crate) async fn read(
+        &mut self,
+        control: &Control,
+        group: Option<&str>,
+        now: Timestamp,
+    ) -> Result<(), Error> {
+        self.replicas = match group {
+            Some(group) => replicas_with_dependencies(control, group).await?,
+            None => control.replicas().list(&ReplicaQuery::default()).await?.items,
+        };
         self.nodes = control.nodes().list().await?.items;
         let mut settings = control.rows(&smr_keyspace::NODE_SETTINGS)?;
         settings.retain(|_, it| {
@@ -195,7 +206,7 @@ impl ClusterView {
         self.stopped = control.releases().stopped_releases()?;
         self.gitops = control.projects().gitops(None).await?.items;
         self.jobs = control.data().jobs().await?.items;
-        self.hazards = control.objects().stored_hazards()?;
+        self.hazards = control.objects().stored_hazards(group)?;
         (self.routes, self.unavailable) = smr_certificates::route_statuses(control, now).await?;
 
         // One damaged record must not silence all other alerts.
@@ -209,11 +220,11 @@ impl ClusterView {
         let checks = smr_keyspace::IMAGE_CHECKS.readable(&checks);
         self.news = checks.filter_map(|(service, it, _)| Some((service, it.news?))).collect();
 
-        let releases = control.scan(RELEASES.query())?.kvs;
-        let releases = RELEASES.readable(&releases).map(|(group, it, _)| (group, it));
-        self.releases = releases.collect();
         // The release of a removed project is kept for a while.
-        self.releases.retain(|group, _| self.replicas.iter().any(|it| it.key.group == *group));
+        let groups: BTreeSet<_> = self.replicas.iter().map(|it| &it.key.group).collect();
+        let release =
+            |group: &String| Some((group.clone(), control.row(&RELEASES.key(group)).ok()??));
+        self.releases = groups.into_iter().filter_map(release).collect();
 
         match control.projects().opened_ports() {
             Ok(ports) => self.opened_ports = ports,
@@ -227,5 +238,35 @@ impl ClusterView {
         self.data
             .extend(self.replicas.iter().filter_map(smr_operations::DataProblem::file_conflict));
         Ok(())
+    }
+}
+
+/// Returns the replicas of a group, and of the groups whose problems can explain those of its own.
+async fn replicas_with_dependencies(
+    control: &Control,
+    group: &str,
+) -> Result<Vec<ReplicaStatus>, Error> {
+    let (mut replicas, mut seen) = (Vec::new(), BTreeSet::from([group.to_owned()]));
+    let mut unread = vec![group.to_owned()];
+
+    while let Some(group) = unread.pop() {
+        let found =
+            control.replicas().list(&ReplicaQuery { group: Some(group), name: None }).await?;
+        for name in found.items.iter().flat_map(|it| &it.dependencies) {
+            // Both parts of `GROUP.NAME` may have dots.
+            let groups = name.match_indices('.').map(|(at, _)| name[..at].to_owned());
+            unread.extend(groups.filter(|it| seen.insert(it.clone())));
+        }
+        replicas.extend(found.items);
+    }
+    Ok(replicas)
+}
+
+fn may_concern(problem: &Alert, group: &str) -> bool {
+    match problem.object.scope() {
+        ProblemScope::Project(owner) | ProblemScope::Object { group: owner, .. } => {
+            owner == group || problem.services.iter().any(|it| it.group == group)
+        }
+        _ => true,
     }
 }

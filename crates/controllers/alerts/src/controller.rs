@@ -163,7 +163,7 @@ impl Driver {
             self.view.read_certificates(control, now).await?;
             self.next_cert_check = now + CERT_CHECK_INTERVAL;
         }
-        self.view.read(control, now).await?;
+        self.view.read(control, None, now).await?;
         self.view.receivers = self.notifier.statuses();
 
         let evaluation = self.view.evaluate(&self.notifier.alerts.active(), now);

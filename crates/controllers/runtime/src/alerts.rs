@@ -17,8 +17,8 @@ pub struct LeadersReceivers {
 
 #[async_trait]
 impl AlertReceivers for LeadersReceivers {
-    async fn problems(&self) -> Result<Vec<Alert>, ApiError> {
-        Ok(self.own.problems().await?)
+    async fn problems(&self, group: Option<&str>) -> Result<Vec<Alert>, ApiError> {
+        Ok(self.own.problems(group).await?)
     }
 
     async fn add(

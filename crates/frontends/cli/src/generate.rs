@@ -100,8 +100,8 @@ fn markdown(command: &Command, name: &str, level: usize, out: &mut String) {
         out.push_str(&format!("Also known as `{}`.\n\n", aliases.join("`, `")));
     }
     let usage = command.clone().bin_name(name.to_owned()).render_usage().to_string();
-    let usage: Vec<&str> = usage.trim_start_matches("Usage:").split_whitespace().collect();
-    out.push_str(&format!("```\n{}\n```\n\n", usage.join(" ")));
+    let usage: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
+    out.push_str(&format!("```\n{}\n```\n\n", usage.join("\n")));
     let arguments: Vec<String> = command
         .get_arguments()
         .filter(|arg| !arg.is_hide_set() && (level == 2 || !arg.is_global_set()))

@@ -1306,6 +1306,7 @@ declare namespace Api {
     exitCode?: number | null;
     exposure?: Exposure | null;
     files?: FileSync | null;
+    firstFollowedAt?: string | null;
     generation: number;
     image?: string;
     imageDigest?: string;

@@ -169,7 +169,7 @@ endpoints! {
     /// List what is wrong now, by the rules of alerts but without their delays.
     LIST_PROBLEMS: Get "/api/v1/problems",
         access: Viewer, stale: true, timeout: true,
-        query: (), body: (), response: Json<AlertList>;
+        query: GroupQuery, body: (), response: Json<AlertList>;
 
     /// List what would not survive the loss of a node, by project.
     LIST_SURVIVAL: Get "/api/v1/survival",

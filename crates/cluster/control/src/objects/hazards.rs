@@ -1,8 +1,10 @@
 //! Lists the [hazards](smr_model::Hazard) of stored objects.
 
 use jiff::Timestamp;
+use smr_keyspace::OBJECTS;
 use smr_model::{
-    Definition, Hazard, ObjectKey, ReplicaKey, Spec, dump_hazard, hazards, login_hazards,
+    DEFAULT_PREFIX, Definition, Hazard, ObjectKey, ReplicaKey, Spec, dump_hazard, hazards,
+    login_hazards,
 };
 
 use crate::{Error, ObjectsHandle};
@@ -19,22 +21,24 @@ pub struct StoredHazard {
 }
 
 impl ObjectsHandle<'_> {
-    /// Returns the objects that have a hazard, from the local copy.
-    pub fn stored_hazards(self) -> Result<Vec<StoredHazard>, Error> {
+    /// Returns the objects that have a hazard, of one group or of all, from the local copy.
+    pub fn stored_hazards(self, group: Option<&str>) -> Result<Vec<StoredHazard>, Error> {
         let without_password = self.control.planner().logins_without_password()?;
         let mut found = Vec::new();
 
         for kind in Hazard::KINDS {
-            found.extend(self.control.planner().readable_objects(kind)?.iter().filter_map(
-                |object| {
-                    let of_logins = login_hazards(&object.definition, &without_password);
-                    let mut of_file = hazards(&object.definition).into_iter().chain(of_logins);
-                    // All replicas have the same image, so the first stands for them.
-                    let hazard =
-                        of_file.next().or_else(|| self.dump_hazard(&object.definition, 1))?;
-                    Some(StoredHazard { key: object.key(), since: object.updated, hazard })
-                },
-            ));
+            let span = OBJECTS.selecting(Some(DEFAULT_PREFIX), Some(kind), group);
+            let rows = self.control.scan(span.query())?.kvs;
+            // The unreadable ones are reported by their readers.
+            let objects = rows.iter().filter_map(|kv| self.control.decode_cached(kv).ok());
+
+            found.extend(objects.filter(|it| !it.is_outline).filter_map(|object| {
+                let of_logins = login_hazards(&object.definition, &without_password);
+                let mut of_file = hazards(&object.definition).into_iter().chain(of_logins);
+                // All replicas have the same image, so the first stands for them.
+                let hazard = of_file.next().or_else(|| self.dump_hazard(&object.definition, 1))?;
+                Some(StoredHazard { key: object.key(), since: object.updated, hazard })
+            }));
         }
         Ok(found)
     }

@@ -11,6 +11,12 @@ impl ReplicasHandle<'_> {
     /// Lists what would not survive the loss of a node.
     pub async fn survival(self) -> Result<SurvivalList, Error> {
         self.control.barrier().await?;
+        // A single server has no such list, and the view below is one of all projects.
+        if self.control.nodes().members()?.len() < 2 {
+            let (revision, stale) = (self.control.revision(), self.control.is_stale());
+            return Ok(SurvivalList { revision, stale, items: Vec::new() });
+        }
+
         let view = self.cluster_view(now()).await?;
         let (_, statuses) = self.statuses().await?;
         let resting = statuses.into_iter().filter(|status| {

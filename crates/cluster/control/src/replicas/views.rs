@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use smr_keyspace::RESTARTS;
+use smr_keyspace::{RESTARTS, SERVICE_ADDRESSES};
 use smr_model::{
     Kind, ObjectKey, ReplicaKey, ReplicaStatus, ServiceKey, Spec, StartRequest, StopOptions,
 };
@@ -35,13 +35,11 @@ impl ReplicasHandle<'_> {
         let mut items: Vec<ReplicaStatus> = views.into_iter().map(|view| view.status).collect();
         self.complete(&mut items);
         let objects: BTreeSet<_> = items.iter().map(|it| it.key.service()).collect();
-        let addresses = self.control.network().service_addresses()?.into_iter();
-        let addresses = addresses.filter(|(object, _)| objects.contains(object));
-        let service_addresses = addresses
-            .map(|(ServiceKey { group, name }, it)| {
-                (format!("{group}/{name}"), smr_planning::format_addresses(it))
-            })
-            .collect();
+        let addresses_of = |service: ServiceKey| {
+            let stored = self.control.row(&SERVICE_ADDRESSES.key(&service)).ok()??;
+            Some((service.to_string(), smr_planning::format_addresses(stored)))
+        };
+        let service_addresses = objects.into_iter().filter_map(addresses_of).collect();
         Ok(ReplicaList { revision, stale: self.control.is_stale(), items, service_addresses })
     }
 

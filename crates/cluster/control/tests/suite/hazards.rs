@@ -28,7 +28,7 @@ async fn a_stored_hazard_is_listed_and_can_be_scaled_and_removed_but_not_applied
     let ports = json!([{"container": "80", "host": "8080"}]);
     let it = stored_with(&json!({"routes": routes, "ports": ports})).await;
 
-    let listed = it.objects().stored_hazards().unwrap();
+    let listed = it.objects().stored_hazards(None).unwrap();
     assert!(listed[0].key == key() && listed[0].hazard.message.contains("`8080`"), "{listed:?}");
     it.objects().patch(&key(), &json!({"spec": {"replicas": 2}}), false, &kim()).await.unwrap();
 
@@ -42,7 +42,7 @@ async fn a_stored_hazard_is_listed_and_can_be_scaled_and_removed_but_not_applied
 
     file["spec"]["stanby"] = json!({});
     assert_eq!(it.objects().remove(&file.to_string(), "t", &kim()).await.unwrap().deleted, [key()]);
-    assert!(it.objects().stored_hazards().unwrap().is_empty());
+    assert!(it.objects().stored_hazards(None).unwrap().is_empty());
 }
 
 #[tokio::test]
@@ -74,7 +74,7 @@ async fn an_empty_password_is_refused_once_a_route_uses_it() {
     for accepted in [login("staff", "secret"), login("git", "")] {
         it.objects().apply(&accepted, "t", false, &kim()).await.unwrap();
     }
-    assert!(it.objects().stored_hazards().unwrap().is_empty());
+    assert!(it.objects().stored_hazards(None).unwrap().is_empty());
 
     let emptied = it.objects().apply(&login("staff", ""), "t", false, &kim()).await;
     let rerouted = it.objects().patch(&key(), &route("git"), false, &kim()).await;
@@ -102,7 +102,7 @@ async fn a_stored_malformed_schedule_is_no_problem_and_applies_again_but_a_new_o
     let backup = json!({"to": "g/target", "schedule": "0 0 5, * *"});
     let volumes = json!([{"type": "volume", "name": "data", "mountPoint": "/data"}]);
     let it = stored_with(&json!({"backup": backup, "volumes": volumes})).await;
-    assert!(it.objects().stored_hazards().unwrap().is_empty());
+    assert!(it.objects().stored_hazards(None).unwrap().is_empty());
 
     let mut file = it.objects().get(&key(), true).await.unwrap().definition;
     let again = it.objects().apply(&file.to_string(), "t", false, &kim()).await.unwrap();

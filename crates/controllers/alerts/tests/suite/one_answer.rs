@@ -185,8 +185,36 @@ async fn every_view_gives_the_same_answer_for_every_kind_of_broken_replica() {
         assert_eq!(repository.ready, u32::from(answer == "yes"), "row {row}");
         assert_eq!(repository.ready == repository.replicas, outcome == Wait::Passes, "row {row}");
 
-        let problems = alerting.problems().await.unwrap();
-        let own = problems.iter().find(|it| it.replicas.contains(&status.key));
-        assert_eq!(own.map(|it| it.state.as_str()), problem, "row {row}");
+        for (group, expected) in [(None, problem), (Some("shop"), problem), (Some("other"), None)] {
+            let problems = alerting.problems(group).await.unwrap();
+            let own = problems.iter().find(|it| it.replicas.contains(&status.key));
+            assert_eq!(own.map(|it| it.state.as_str()), expected, "row {row}, {group:?}");
+        }
     }
+}
+
+#[tokio::test]
+async fn the_problems_of_a_group_include_that_of_a_dependency_in_another_one() {
+    let node = Node::start().await;
+    let (control, alerting) = (&node.control, node.alerting(""));
+    let mut broken = deploy(control).await;
+
+    let actor = Actor { name: "kim".to_owned(), role: Role::Admin };
+    let blog = "kind: containers\nmeta: {group: blog, name: web}\nspec: {image: web, tag: '1'}\n";
+    control.objects().apply(blog, "blog.yaml", false, &actor).await.unwrap();
+    let key = ReplicaKey::new("blog", "web", 1);
+    let uid = control.object(&key.object()).await.unwrap().unwrap().uid;
+    let assignment = control.row(&ASSIGNMENTS.key(&broken.key)).unwrap().unwrap();
+
+    let dependencies = vec!["shop.web".to_owned()];
+    let mut waiting = ReplicaStatus { key: key.clone(), dependencies, ..broken.clone() };
+    enter(&mut waiting, ReplicaState::DependsFailed);
+    crash(&mut broken, 4);
+    let mut rows = vec![ASSIGNMENTS.key(&key).put(&Assignment { uid, ..assignment })];
+    rows.extend([&waiting, &broken].map(|it| STATUSES.key((&it.key, 1)).put(it)));
+    control.write(rows).await.unwrap();
+
+    let problems = alerting.problems(Some("blog")).await.unwrap();
+    let subjects: Vec<_> = problems.into_iter().map(|it| it.object).collect();
+    assert_eq!(subjects, [smr_model::ProblemSubject::Replica(broken.key)]);
 }

@@ -139,7 +139,7 @@ async fn a_single_server_that_cannot_write_lists_that_and_notifies_its_receivers
 
     let begun = received.next().await;
     assert!(begun.contains("\"title\":\"store/node-1: disk full\""), "{begun}");
-    let problems = alerting.problems().await.unwrap();
+    let problems = alerting.problems(None).await.unwrap();
     assert!(problems.iter().map(|it| it.object.to_string()).eq(["store/node-1"]), "{problems:?}");
     task.abort();
 }
@@ -153,7 +153,7 @@ async fn wait_for_problems(node: &Node, alerting: &Alerting, expected: &[&str]) 
     let mut changes =
         smr_control::Reflector::new(node.control.store(), [smr_keyspace::own_range()]);
     while !alerting
-        .problems()
+        .problems(None)
         .await
         .unwrap()
         .iter()

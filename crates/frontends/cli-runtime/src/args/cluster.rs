@@ -79,7 +79,7 @@ pub struct NodeDrainArgs {
     /// Also move the replicas that their volumes pin to the node; `--timeout` does not limit that
     #[arg(long)]
     pub move_volumes: bool,
-    /// Also stop replicas that cannot run elsewhere, before powering off; `node activate` starts
+    /// Also stop replicas that cannot run elsewhere, before powering off; `node uncordon` starts
     /// them again
     #[arg(long)]
     pub stop: bool,

@@ -44,9 +44,11 @@ pub(super) async fn test(
 pub(super) async fn problems(
     State(api): State<Api>,
     control: ReadControl,
+    Query(query): Query<smr_wire::GroupQuery>,
 ) -> Result<Json<AlertList>, Failure> {
     let Json(list) = list(State(api.clone()), control).await?;
-    Ok(Json(AlertList { items: api.runtime.alerts.problems().await?, ..list }))
+    let items = api.runtime.alerts.problems(query.group.as_deref()).await?;
+    Ok(Json(AlertList { items, ..list }))
 }
 
 pub(super) async fn survival(

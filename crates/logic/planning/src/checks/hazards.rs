@@ -58,7 +58,7 @@ impl Planner<'_> {
     }
 
     /// Leaves out the unreadable ones, which their readers report.
-    pub fn readable_objects(&self, kind: Kind) -> Result<Vec<DecryptedObject>, Error> {
+    fn readable_objects(&self, kind: Kind) -> Result<Vec<DecryptedObject>, Error> {
         let rows = self.scan(OBJECTS.of_kind(kind).query())?.kvs;
         Ok(rows.iter().filter_map(|kv| self.decode(kv).ok()).filter(|it| !it.is_outline).collect())
     }

@@ -361,7 +361,7 @@ impl Repositories for Pretend {
 
 #[async_trait]
 impl AlertReceivers for Pretend {
-    async fn problems(&self) -> Result<Vec<smr_wire::Alert>, ApiError> {
+    async fn problems(&self, _: Option<&str>) -> Result<Vec<smr_wire::Alert>, ApiError> {
         Ok(Vec::new())
     }
 
