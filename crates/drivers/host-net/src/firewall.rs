@@ -32,7 +32,7 @@ use crate::{
     foreign,
     ip::RouteNetlink,
     netlink::Netlink,
-    nft::{self, Chain, Change, Expressions, Family, Hook, RuleInfo, Set, Side},
+    nft::{self, Chain, Change, Expressions, Family, Hook, Interfaces, RuleInfo, Set, Side},
     ports::CONNECTION_MARK,
     raw,
 };
@@ -186,18 +186,25 @@ fn sets(plan: &HostPlan) -> Vec<(&str, Set)> {
         .collect()
 }
 
+/// A rule that named each bridge would soon be too long for the kernel to list, and then to accept.
+fn own_interfaces(plan: &HostPlan) -> Interfaces {
+    let bridges = plan.bridges.iter().map(|bridge| bridge.name.as_str());
+    let names = bridges.chain([plan.device.as_str(), "lo"]).filter(|name| !name.is_empty());
+    Interfaces { name: "ours", id: u32::MAX - 1, members: names.map(str::to_owned).collect() }
+}
+
+fn interface_sets(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Interfaces> {
+    bridges.set().cloned().into_iter().chain([own_interfaces(plan)]).collect()
+}
+
 fn rules(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<Rule> {
     if plan.device.is_empty() {
         return rules_without_device(plan, bridges);
     }
 
     let device = plan.device.as_str();
-    let local: Vec<&str> = [device, "lo"]
-        .into_iter()
-        .chain(plan.bridges.iter().map(|bridge| bridge.name.as_str()))
-        .collect();
-    let on_other_interface =
-        |side| local.iter().fold(Expressions::new(), |rule, name| rule.not_interface(side, name));
+    let own = own_interfaces(plan);
+    let on_other_interface = |side| Expressions::new().interface_not_in_set(side, &own);
     let mut rules = Vec::new();
 
     for cidr in plan.cidrs.iter().filter(|_| plan.device_only) {
@@ -482,8 +489,8 @@ fn replace(
     ];
     changes.extend(CHAINS.iter().map(|chain| nft::add_chain(Family::Inet, tag, chain)));
     changes.extend(sets(plan).iter().flat_map(|(_, set)| nft::add_set(Family::Inet, tag, set)));
-    let interfaces = bridges.set().into_iter();
-    changes.extend(interfaces.flat_map(|set| nft::add_interfaces(Family::Inet, tag, set)));
+    let interfaces = interface_sets(plan, bridges).into_iter();
+    changes.extend(interfaces.flat_map(|set| nft::add_interfaces(Family::Inet, tag, &set)));
     let rules = rules(plan, bridges).into_iter();
     changes.extend(rules.map(|Rule(chain, rule, comment)| {
         nft::append_rule(Family::Inet, tag, chain, rule, comment)
@@ -493,7 +500,8 @@ fn replace(
 
 fn set_names(plan: &HostPlan, bridges: &BridgeMatcher) -> Vec<String> {
     let networks = sets(plan).into_iter().map(|(_, set)| set.name);
-    networks.chain(bridges.set().map(|set| set.name.to_owned())).collect()
+    let interfaces = interface_sets(plan, bridges).into_iter().map(|set| set.name.to_owned());
+    networks.chain(interfaces).collect()
 }
 
 fn list_table(socket: &mut Netlink, tag: &str, sets: &[String]) -> Result<TableListing, HostError> {

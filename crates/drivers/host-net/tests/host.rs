@@ -388,10 +388,10 @@ fn both_ip_versions_are_guarded() {
         assert_eq!((again.changes, again.warnings), (vec![], vec![]));
         let table = run("nft -s list table inet smr");
         for rule in [
-            "iifname != \"smr0\" iifname != \"lo\" iifname != \"br0\" ip saddr 10.8.0.0/13 counter drop",
-            "iifname != \"smr0\" iifname != \"lo\" iifname != \"br0\" ip6 saddr fd00:10::/45 counter drop",
+            "iifname != @ours ip saddr 10.8.0.0/13 counter drop",
+            "iifname != @ours ip6 saddr fd00:10::/45 counter drop",
             "iifname \"br0\" ip6 saddr fd00:10::/45 ip6 saddr != fd00:10:1::/64 counter drop",
-            "oifname != \"smr0\" oifname != \"lo\" oifname != \"br0\" ip6 daddr fd00:10::/45 counter drop",
+            "oifname != @ours ip6 daddr fd00:10::/45 counter drop",
             "oifname \"smr0\" ip6 saddr fd00:10::/45 snat ip6 to ip6 saddr",
             "oifname \"smr0\" ip6 saddr != fd00:10::/45 masquerade",
         ] {

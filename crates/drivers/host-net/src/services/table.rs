@@ -21,7 +21,8 @@ use super::{NO_REPLICA_GRACE, Service, ServiceRouting};
 use crate::{
     netlink::Netlink,
     nft::{
-        self, Chain, Change, Expressions, Family, Hook, MembersKind, NamedSet, RoundRobinMap, Side,
+        self, Chain, Change, Expressions, Family, Hook, MembersKind, NamedSet, RoundRobinMap, Set,
+        Side,
     },
 };
 
@@ -45,6 +46,7 @@ const WAITING: NamedSet = NamedSet::new("waiting", 2, MembersKind::Expiring);
 const HAIRPIN_PAIRS: NamedSet = NamedSet::new("themselves", 3, MembersKind::Pairs);
 /// The chains of all services.
 const FROM_HOST: NamedSet = NamedSet::new("from-host", 4, MembersKind::Chains);
+const SUBNETS_ID: u32 = 5;
 const BRIDGE_MAP_PREFIX: &str = "via-";
 /// The first set IDs for per-bridge maps and for per-rule maps.
 const FIRST_BRIDGE_MAP_ID: u32 = 16;
@@ -102,6 +104,13 @@ impl TableLayout {
         local.copied().collect()
     }
 
+    /// Returns the subnets of all bridges. A rule that named each would exceed the kernel's limit at 31.
+    fn subnets(&self) -> Set {
+        let subnets = self.bridges.values().flat_map(|bridge| &bridge.subnets);
+        let subnets: Vec<_> = subnets.copied().map(IpNet::V4).collect();
+        Set::new("subnets".to_owned(), SUBNETS_ID, true, &subnets)
+    }
+
     /// Returns the rules that belong to no single service, as chain, expressions and comment.
     fn rules(&self) -> Vec<(&'static str, Expressions, &'static str)> {
         let mut rules = Vec::new();
@@ -115,11 +124,9 @@ impl TableLayout {
         let hairpin = Expressions::new().address_pair_in(&HAIRPIN_PAIRS).masquerade();
         rules.push(("postrouting", hairpin, "a replica that gets itself sees the gateway"));
         if let Some((device, address)) = &self.device {
-            let subnets = self.bridges.values().flat_map(|bridge| &bridge.subnets);
             let rule = Expressions::new().interface(Side::To, device);
-            let rule = subnets
-                .fold(rule, |rule, subnet| rule.outside(Side::From, IpNet::V4(*subnet)))
-                .original_destination_in(&ADDRESSES);
+            let rule =
+                rule.not_in_set(Side::From, &self.subnets()).original_destination_in(&ADDRESSES);
             // Use SNAT: masqueraded connections are dropped with the device when the node process
             // exits.
             rules.push(("postrouting", rule.snat_to(*address), "this host enters the overlay"));
@@ -224,6 +231,7 @@ impl Table {
         ];
         changes.extend(CHAINS.iter().map(|chain| nft::add_chain(INET, table, chain)));
         changes.extend(layout.sets().iter().map(|set| nft::add_named_set(INET, table, set)));
+        changes.extend(nft::add_set(INET, table, &layout.subnets()));
         let rules = layout.rules().into_iter();
         changes.extend(
             rules.map(|(chain, rule, text)| nft::append_rule(INET, table, chain, rule, text)),

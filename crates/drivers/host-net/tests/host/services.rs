@@ -10,7 +10,7 @@ use std::{
 };
 
 use smr_host_net::{
-    HostNet, Service, ServiceBridge, ServiceRouting, ServiceRules, connection_activity,
+    Bridge, HostNet, Service, ServiceBridge, ServiceRouting, ServiceRules, connection_activity,
     reset_connections_to,
 };
 
@@ -170,6 +170,42 @@ async fn reached(firewall: Firewall, filtered: Filtered) {
 fn services_are_reached_where_docker_uses_nftables() {
     lab::isolated("services::services_are_reached_where_docker_uses_nftables", || {
         reached(Firewall::Nft, Filtered::OnOurs)
+    });
+}
+
+#[test]
+fn services_are_reached_beside_two_hundred_networks_and_the_rules_then_rest() {
+    const NAME: &str =
+        "services::services_are_reached_beside_two_hundred_networks_and_the_rules_then_rest";
+
+    lab::isolated(NAME, async || {
+        let lab = Lab::build(Firewall::Nft);
+        let (mut networks, mut routing) = (host_plan(), plan(&[FAR], Filtered::OnOurs));
+        for number in 0..200 {
+            let name = format!("smr0-{number}");
+            let subnet: ipnet::Ipv4Net =
+                format!("10.{}.{}.0/24", 11 + number / 100, number % 100 * 2).parse().unwrap();
+            assert_eq!(run(&format!("ip link add {name} type bridge")), "");
+
+            let (subnets, allowed_subnets) = (vec![subnet.into()], vec![subnet.into()]);
+            let bridge = Bridge {
+                name: name.clone(),
+                subnets,
+                allowed_subnets,
+                ..networks.bridges[0].clone()
+            };
+            networks.bridges.push(bridge);
+            routing.bridges.insert(name, ServiceBridge { subnets: vec![subnet], is_ours: true });
+        }
+
+        let host = HostNet::new("smr").unwrap();
+        host.ensure(&networks).await.unwrap();
+        assert_eq!(host.ensure(&networks).await.unwrap().changes, [""; 0]);
+
+        serve(&lab.far, "far");
+        ServiceRules::new("smr").unwrap().ensure(&routing).await.unwrap();
+        assert_eq!(lab.container.inside(answers), set(&["far 10.10.1.2"]));
+        assert_eq!(answers(), set(&["far 10.10.1.0"]));
     });
 }
 
