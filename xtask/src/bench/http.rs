@@ -171,6 +171,8 @@ impl Proxy {
     fn handshakes(&self, seconds: u32) -> Result<(f64, String)> {
         // `ab` never resumes a session, and takes the server name from `Host`.
         let mut ab = command(self.client, "ab");
+        // Servers differ in whether they follow a machine's preference for another key exchange.
+        ab.env("OPENSSL_CONF", "/dev/null");
         ab.args(["-q", "-f", "TLS1.3", "-c", CONNECTIONS, "-t", &seconds.to_string()]);
         ab.args(["-n", "1000000", "-H", &format!("Host: {TLS_HOST}")]);
         ab.arg(format!("https://{}:{}/", self.address, self.https_port));
