@@ -73,7 +73,7 @@ pub fn has_never_run(replica: &ReplicaStatus, generation: u64, time: Timestamp) 
             Ordering::Equal => {
                 matches!(replica.image_state, ImageState::Pulling | ImageState::Failed)
             }
-            // It was rolled back, and still has the container from before.
+            // After a rollback, the previous container must never have been replaced or restarted.
             Ordering::Greater => {
                 replica.started_at < Some(time)
                     && replica.past.iter().all(|it| it.generation < generation)

@@ -318,7 +318,7 @@ fn no_fault_releases_an_image_twice_or_without_a_recent_backup() {
 }
 
 #[test]
-fn after_a_rollback_only_the_container_from_before_shows_that_an_image_never_ran() {
+fn after_a_rollback_only_the_previous_container_shows_that_an_image_never_ran() {
     let at = |second| Timestamp::from_second(second).unwrap();
     let new = ReplicaStatus::new(smr_model::ReplicaKey::new("wiki", "web", 1), "n", 1, at(0));
     let kept = ReplicaStatus { generation: 3, started_at: Some(at(1)), ..new };
