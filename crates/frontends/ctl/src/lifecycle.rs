@@ -1,6 +1,6 @@
 //! `stop`, `start`, `restart` and `scale`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 use smr_cli_runtime::{
@@ -67,11 +67,18 @@ pub async fn stop(settings: &Settings, args: &ReplicaStopArgs) -> Outcome {
 
 /// Starts stopped replicas.
 pub async fn start(settings: &Settings, args: &ReplicaStartArgs) -> Outcome {
-    for target in
-        targets(settings, &args.replica.replica, &args.more, |it| it.state == ReplicaState::Stopped)
-            .await?
-    {
-        start_one(settings, &target, args).await?;
+    let is_stopped = |it: &ReplicaStatus| it.state == ReplicaState::Stopped;
+    let mut started = Vec::new();
+    for target in targets(settings, &args.replica.replica, &args.more, is_stopped).await? {
+        started.extend(start_one(settings, &target).await?);
+    }
+
+    if args.waiting.wait {
+        let client = settings.client()?;
+        for replicas in started.chunk_by(|a, b| a.group == b.group) {
+            wait_until_ready(settings, &client, replicas, |it| !is_stopped(it), &args.waiting)
+                .await?;
+        }
     }
     Ok(DONE)
 }
@@ -124,18 +131,13 @@ async fn print_each(settings: &Settings, replicas: &[ReplicaKey], word: &str) ->
     settings.printer.lines(replicas.iter().map(|key| format!("{}: {word}", words.replica(key))))
 }
 
-async fn start_one(settings: &Settings, target: &ObjectRef, args: &ReplicaStartArgs) -> Outcome {
+async fn start_one(settings: &Settings, target: &ObjectRef) -> Result<Vec<ReplicaKey>, Error> {
     let response =
         with_replica(settings, target, async |client, group, name| client.start(group, name).await)
             .await?;
     let word = if response.changed { "start requested" } else { "not stopped" };
     print_each(settings, &response.replicas, word).await?;
-    if !args.waiting.wait {
-        return Ok(DONE);
-    }
-    let has_started = |status: &ReplicaStatus| status.state != ReplicaState::Stopped;
-    wait_until_ready(settings, &settings.client()?, &response.replicas, has_started, &args.waiting)
-        .await
+    Ok(response.replicas)
 }
 
 async fn restart_one(settings: &Settings, target: &ObjectRef, args: &RestartArgs) -> Outcome {
@@ -264,7 +266,7 @@ pub(crate) async fn scale(settings: &Settings, args: &ScaleArgs) -> Outcome {
     Ok(DONE)
 }
 
-/// Waits until the replicas are ready and have stayed up for the monitor time. Ignores statuses
+/// Waits until replicas of one project are ready and have stayed up for the monitor time. Ignores statuses
 /// until `is_new` accepts them.
 pub(crate) async fn wait_until_ready(
     settings: &Settings,
@@ -285,10 +287,10 @@ pub(crate) async fn wait_until_ready(
     let started = std::time::Instant::now();
     waiting::each(settings, client, replicas, "ready", check, args.timeout.0).await?;
     let Some(first) = replicas.first() else { return Ok(DONE) };
-    let object = first.object();
-    let ready = ReadinessWait::new([(object.clone(), 0)])
-        .monitoring([&object], args.monitor.map(|it| it.0))
-        .adjusting(&Words::of(client, &object).await);
+    let objects: BTreeSet<ObjectKey> = replicas.iter().map(ReplicaKey::object).collect();
+    let ready = ReadinessWait::new(objects.iter().map(|it| (it.clone(), 0)))
+        .monitoring(&objects, args.monitor.map(|it| it.0))
+        .adjusting(&Words::of(client, &first.object()).await);
     let remaining = args.timeout.0.saturating_sub(started.elapsed());
     let result = waiting::ready(settings, client, ready.only(replicas), &[], remaining).await;
     result.map_err(|err| waiting::with_total_timeout(err, args.timeout.0))?;

@@ -1,6 +1,9 @@
 //! `volume backup`, `check`, `snapshots` and `restore`.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use jiff::Timestamp;
 use smr_cli_runtime::{
@@ -44,7 +47,7 @@ fn named(mut all: Vec<ReplicaStatus>, text: &str) -> Result<Vec<ReplicaStatus>, 
     if all.iter().any(|it| service(it) == short) {
         all.retain(|it| service(it) == short);
     }
-    let services: std::collections::BTreeSet<_> = all.iter().map(service).collect();
+    let services: BTreeSet<_> = all.iter().map(service).collect();
     if services.len() > 1 {
         let names = services.into_iter().collect::<Vec<_>>().join(", ");
         return Err(Error::usage(
@@ -263,7 +266,7 @@ pub(super) async fn restore(settings: &Settings, args: &VolumeRestoreArgs) -> Ou
     if args.wait {
         operation::wait(settings, &client, &started.key, started.run.number, true).await?;
         if args.into.is_none() && *exists {
-            let ready = wait_until_ready(settings, replica, &node).await;
+            let ready = wait_until_ready(settings, [(replica.clone(), node.as_str())].into()).await;
             if ready.is_err() && !args.no_save {
                 printer.note(format_args!(
                     "note: `smrctl volume snapshots {name}` lists the replaced data as `before restore`; \
@@ -301,19 +304,20 @@ pub(super) async fn note_other_image(
     }
 }
 
-/// Waits until a replica runs on the node that has its data now, and has stayed up there.
+/// Waits until each replica runs on the node that has its data now, and has stayed up there.
 pub(super) async fn wait_until_ready(
     settings: &Settings,
-    replica: &ReplicaKey,
-    node: &str,
+    nodes: BTreeMap<ReplicaKey, &str>,
 ) -> Result<(), Error> {
+    if nodes.is_empty() {
+        return Ok(());
+    }
     let args = WaitArgs { wait: true, timeout: Seconds(READY_TIMEOUT), monitor: None };
-    let is_there = |status: &ReplicaStatus| status.node == node;
-    let replicas = std::slice::from_ref(replica);
+    let is_there = |it: &ReplicaStatus| nodes.get(&it.key).is_some_and(|node| it.node == *node);
+    let (client, replicas) = (settings.client()?, Vec::from_iter(nodes.keys().cloned()));
 
-    let ready =
-        lifecycle::wait_until_ready(settings, &settings.client()?, replicas, is_there, &args).await;
-    if ready.is_err() {
+    let ready = lifecycle::wait_until_ready(settings, &client, &replicas, is_there, &args).await;
+    for (replica, node) in nodes.iter().filter(|_| ready.is_err()) {
         settings.printer.note(format_args!("note: the data of {replica} is on {node}"));
     }
     ready.map(drop)
@@ -328,7 +332,6 @@ async fn other_users(client: &Client, replica: &ReplicaKey) -> Result<String, sm
     let shared = others
         .iter()
         .filter(|it| own.iter().any(|own| (own.node_id, &own.source) == (it.node_id, &it.source)));
-    let names: std::collections::BTreeSet<_> =
-        shared.map(|it| format!(" and {}/{}", it.group, it.replica)).collect();
+    let names: BTreeSet<_> = shared.map(|it| format!(" and {}/{}", it.group, it.replica)).collect();
     Ok(names.into_iter().collect())
 }

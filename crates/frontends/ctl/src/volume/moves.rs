@@ -30,7 +30,7 @@ pub(super) async fn start(settings: &Settings, args: &VolumeMoveArgs) -> Outcome
 
     move_set(settings, args, (&replica, name.as_str()), &target, args.wait).await?;
     if args.wait && !args.dry_run && exists {
-        wait_until_ready(settings, &replica, &target.name).await?;
+        wait_until_ready(settings, [(replica, target.name.as_str())].into()).await?;
     }
     Ok(DONE)
 }
@@ -98,7 +98,7 @@ pub(super) async fn fail_over(settings: &Settings, args: &VolumeFailoverArgs) ->
     }
     let node = switch(settings, &client, &replica, &name).await?.node;
     if args.wait && exists {
-        wait_until_ready(settings, &replica, &node).await?;
+        wait_until_ready(settings, [(replica, node.as_str())].into()).await?;
     }
     Ok(DONE)
 }

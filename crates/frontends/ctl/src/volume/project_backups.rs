@@ -1,6 +1,6 @@
 //! `volume backup`, `check`, `snapshots` and `restore` for all services of a project.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join_all, try_join_all};
 use jiff::Timestamp;
@@ -56,8 +56,8 @@ impl<'a> Project<'a> {
         if group.contains('/') {
             return Ok(None);
         }
-        let mut replicas = client.replicas(&ReplicaQuery::default()).await?.items;
-        replicas.retain(|it| it.key.group == group);
+        let query = ReplicaQuery { group: Some(group.clone()), name: None };
+        let replicas = client.replicas(&query).await?.items;
         Ok((!replicas.is_empty()).then_some(Self { settings, client, group, replicas }))
     }
 
@@ -266,24 +266,26 @@ impl<'a> Project<'a> {
         if !args.wait {
             return Ok(DONE);
         }
+
+        // The other services were stopped too.
+        let others = self.replicas.iter().filter(|it| it.ready && !it.node_down);
+        let mut nodes: BTreeMap<_, _> =
+            others.map(|it| (it.key.clone(), it.node.as_str())).collect();
+        nodes.extend(parts.iter().map(|it| (replica_of(it), it.run.progress.node.as_str())));
+
         // Nothing is saved of volumes that were empty, or are on a lost node.
         let saved = name_of(&parts);
-        if !args.no_save && self.listing(None).await.is_ok_and(|it| it.choose(Some(&saved)).is_ok())
-        {
+        let is_saved = async {
+            !args.no_save
+                && self.listing(None).await.is_ok_and(|it| it.choose(Some(&saved)).is_ok())
+        };
+        let (is_saved, ready) = tokio::join!(is_saved, wait_until_ready(settings, nodes));
+        if is_saved {
             settings.printer.note(format_args!(
                 "note: `smrctl volume restore {group} --snapshot {saved}` brings back what was replaced"
             ));
         }
-        for part in &parts {
-            wait_until_ready(settings, &replica_of(part), &part.run.progress.node).await?;
-        }
-        // The other services were stopped too.
-        for ReplicaStatus { key, node, ready, node_down, .. } in &self.replicas {
-            if *ready && !node_down && parts.iter().all(|part| replica_of(part) != *key) {
-                wait_until_ready(settings, key, node).await?;
-            }
-        }
-        Ok(DONE)
+        ready.map(|()| DONE)
     }
 
     async fn choose_backup(&self, args: &VolumeRestoreArgs) -> Result<ProjectBackup, Error> {

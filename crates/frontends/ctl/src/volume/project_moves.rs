@@ -1,5 +1,7 @@
 //! `volume move` and `volume failover` for a whole project: each set of its data in turn.
 
+use std::collections::BTreeMap;
+
 use smr_cli_runtime::{
     args::{VolumeFailoverArgs, VolumeMoveArgs},
     error::Error,
@@ -64,9 +66,9 @@ pub(super) async fn start(settings: &Settings, args: &VolumeMoveArgs, owners: &[
         move_set(settings, args, (&owner.key, owner.name().as_str()), &target, wait).await?;
     }
 
-    for owner in leaving.iter().filter(|it| it.serves && args.wait && !args.dry_run) {
-        wait_until_ready(settings, &owner.key, &target.name).await?;
-    }
+    let awaited = leaving.iter().filter(|it| it.serves && args.wait && !args.dry_run);
+    let nodes = awaited.map(|it| (it.key.clone(), target.name.as_str()));
+    wait_until_ready(settings, nodes.collect()).await?;
     Ok(DONE)
 }
 
@@ -145,16 +147,18 @@ pub(super) async fn fail_over(
         return Err(error);
     }
 
+    let mut nodes = BTreeMap::new();
     for owner in owners.iter().filter(|it| it.serves && args.wait) {
         // Members may have volumes of one name, on different nodes.
         let has_own =
             |copy: &&CopyView| owner.volumes.iter().any(|it| copy.sources.contains(&it.source));
         for copy in switched.iter().filter(has_own) {
             if has_arrived(&client, owner, copy.node_id).await? {
-                wait_until_ready(settings, &owner.key, &copy.node).await?;
+                nodes.insert(owner.key.clone(), copy.node.as_str());
             }
         }
     }
+    wait_until_ready(settings, nodes).await?;
     Ok(DONE)
 }
 
