@@ -225,7 +225,7 @@ fn spawn_host_task(
             if !backend.is_encrypted() {
                 shared.set_tunnel(outcome.is_ok().then(|| Arc::new(TunnelDevice::Routes)));
             }
-            let problems = match outcome {
+            let outcome = match &outcome {
                 Ok(result) => {
                     for change in &result.changes {
                         tracing::info!("host network: {change}");
@@ -234,15 +234,15 @@ fn spawn_host_task(
                     if has_device && result.warnings.iter().any(is_gone) {
                         on_deleted.notify_one();
                     }
-                    shared.set_lost_bridges(backend::lost_bridges(&result));
-                    backend::warnings(&result, shared.has_problem("device"))
+                    shared.set_lost_bridges(backend::lost_bridges(result));
+                    Ok(backend::warnings(result, shared.has_problem("device")))
                 }
-                Err(error) => vec![error_chain(&error)],
+                Err(error) => Err((error, error_chain(error))),
             };
-            shared.set_problems("host", problems);
+            shared.set_host_outcome("host", outcome);
         };
         if let Err(error) = host.maintain(plans, report).await {
-            shared.set_problems("host", vec![error_chain(&error)]);
+            shared.set_host_outcome("host", Err((&error, error_chain(&error))));
         }
     })
 }

@@ -61,7 +61,7 @@ impl Services {
             "service names resolve to replica addresses instead of virtual IPs: {}",
             error_chain(error)
         );
-        self.context.shared.set_problems("services", vec![text]);
+        self.context.shared.set_host_outcome("services", Err((error, text)));
         self.context.shared.set_routed_addresses(BTreeSet::new());
     }
 
@@ -73,7 +73,9 @@ impl Services {
     ) -> Option<ServiceRouting> {
         match rules.ensure(&plan).await {
             Ok(masqueraded) => {
-                self.context.shared.set_problems("services", masquerade_warnings(&masqueraded));
+                self.context
+                    .shared
+                    .set_host_outcome("services", Ok(masquerade_warnings(&masqueraded)));
                 self.context.shared.set_routed_addresses(plan.services.keys().copied().collect());
                 Some(plan)
             }

@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use smr_agent::{CLUSTER, NodeNetwork};
 use smr_config::Config;
 use smr_control::{Control, NetworkState};
-use smr_host_net::HostNet;
+use smr_host_net::{HostError, HostNet};
 use smr_mesh::{Plan, Problem, TransitPath, is_transit_range};
 use smr_model::TroubleSubject;
 use smr_overlay::device::PeerStatus;
@@ -114,6 +114,25 @@ impl NetworkShared {
         for problem in problems.iter().filter(|problem| !known.contains(problem)) {
             tracing::warn!(part, "network: {problem}");
         }
+    }
+
+    /// Replaces a component's problems with the outcome of a change of the host's rules.
+    ///
+    /// The kernel keeps the earlier rules when it rejects new ones, so traffic follows an outdated plan. That is also a
+    /// trouble of the cluster. A node without root or nf_tables has chosen to do without rules.
+    pub(crate) fn set_host_outcome(
+        &self,
+        part: &'static str,
+        outcome: Result<Vec<String>, (&HostError, String)>,
+    ) {
+        let (problems, trouble) = match outcome {
+            Ok(warnings) => (warnings, None),
+            Err((HostError::Firewall { .. }, text)) => (vec![text.clone()], Some(text)),
+            Err((_, text)) => (vec![text], None),
+        };
+        let subject = TroubleSubject::Host { setting: part.to_owned() };
+        self.set_troubles(part, Vec::from_iter(trouble.map(|text| (subject, text))));
+        self.set_problems(part, problems);
     }
 
     pub(crate) fn set_troubles(&self, part: &'static str, troubles: Vec<(TroubleSubject, String)>) {
@@ -499,4 +518,26 @@ fn peer_from_device<'a>(
 fn timestamp(time: SystemTime) -> Option<Timestamp> {
     let since = time.duration_since(UNIX_EPOCH).ok()?;
     Timestamp::from_millisecond(i64::try_from(since.as_millis()).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejected_rules_are_a_trouble_until_the_kernel_takes_them() {
+        let shared = NetworkShared::new(NodeNetwork::default());
+        let fail = |error| shared.set_host_outcome("host", Err((&error, "no rules".to_owned())));
+
+        fail(HostError::NotPermitted { action: String::new() });
+        assert!(shared.has_problem("host") && shared.troubles().is_empty());
+
+        let source = std::io::ErrorKind::InvalidInput.into();
+        fail(HostError::Firewall { action: String::new(), source });
+        let subject = TroubleSubject::Host { setting: "host".to_owned() };
+        assert_eq!(shared.troubles(), [(subject, "no rules".to_owned())]);
+
+        shared.set_host_outcome("host", Ok(Vec::new()));
+        assert!(!shared.has_problem("host") && shared.troubles().is_empty());
+    }
 }
