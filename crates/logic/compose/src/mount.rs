@@ -231,10 +231,10 @@ impl Item for Mount {
 
 /// Splits `SOURCE:TARGET:OPTIONS` at its colons.
 fn split_short_syntax(text: &str) -> Vec<&str> {
-    // Skip the colon of a Windows drive letter.
-    let drive = text.as_bytes();
-    let skip =
-        usize::from(drive.len() > 2 && drive[0].is_ascii_alphabetic() && drive[1] == b':') * 2;
+    // Skip the colon of a Windows drive letter. Without a target after it, as in `a:/data`, the letter is a volume.
+    let has_drive = matches!(text.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic())
+        && (text[2..].starts_with('\\') || text[2..].contains(":/"));
+    let skip = usize::from(has_drive) * 2;
     match text[skip..].split_once(':') {
         Some((_, rest)) => {
             let source = &text[..text.len() - rest.len() - 1];

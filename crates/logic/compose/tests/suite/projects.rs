@@ -226,6 +226,14 @@ fn a_private_secret_of_the_server_stays_private_in_its_container() {
 }
 
 #[test]
+fn a_volume_may_have_a_name_of_one_letter() {
+    let file = "services: {web: {image: web, volumes: ['a:/data:ro']}}\nvolumes: {a: {}}";
+    let (text, output) = project(file, false);
+    assert!(text.contains("mountPoint: /data, readOnly: true"), "{text}");
+    assert_eq!(output, "");
+}
+
+#[test]
 fn a_missing_directory_is_created() {
     let (text, output) = mounted("./music:/music:ro", true);
     assert!(
