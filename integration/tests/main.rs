@@ -83,6 +83,7 @@ mod site;
 mod swarm;
 mod up;
 mod upgrade;
+mod upgrade_application;
 mod upgrade_released;
 mod usage;
 mod users;

@@ -2,7 +2,7 @@
 
 mod debian;
 mod image;
-mod release;
+pub(crate) mod release;
 
 use std::process::Command;
 

@@ -122,7 +122,7 @@ fn assert_spread(hosts: &mut [SystemContainer]) {
 
 #[test]
 fn two_servers_serve_https_as_the_manual_says() {
-    let Some(laptop) = Laptop::require() else { return };
+    let Some(laptop) = Laptop::require_from_release() else { return };
     let (readme, guide) = (Page::read("../README.md"), Page::read("../docs/first-application.md"));
     let mut hosts = [1, 2].map(|number| laptop.rent(number));
     let launch = |program: &str| {

@@ -3,16 +3,19 @@
 
 use std::{
     io::{BufRead as _, BufReader, Read as _},
+    net::TcpListener,
     path::PathBuf,
     process::{Command, Stdio},
     time::Duration,
 };
 
 use smr_integration::{
-    Rig, client_binary, clock_library, smr_binary,
+    Rig, client_binary, clock_library, in_network, smr_binary,
     vm::{Contents, Shell as _, SystemContainer, server, stripped},
     wait,
 };
+
+use crate::platform::packages::release::publish;
 
 pub(crate) const NUMBER: u32 = 100;
 pub(crate) const LIMIT: Duration = Duration::from_mins(2);
@@ -30,6 +33,16 @@ impl Laptop {
     /// Starts a laptop on a new network, or returns `None` if this machine cannot.
     pub(crate) fn require() -> Option<Self> {
         Self::with(&[(smr_binary().unwrap(), "usr/local/bin/smrctl")])
+    }
+
+    /// Starts a laptop that gets `smrctl` from the `install.sh` of a release on a web server.
+    pub(crate) fn require_from_release() -> Option<Self> {
+        let mut laptop = Self::with(&[])?;
+        let address = (laptop.rig.address_of(NUMBER), 8000);
+        let listener = in_network(laptop.system.namespace(), || TcpListener::bind(address));
+        let url = publish(laptop.rig.dir().join("dist"), listener.unwrap());
+        laptop.system.sh(&format!("curl -fsSL {url}/install.sh | sh")).unwrap();
+        Some(laptop)
     }
 
     /// Starts a laptop whose `smrctl` has no node, as on macOS. A release is in `/opt/release`.

@@ -34,10 +34,10 @@ fn a_release_is_complete_and_its_checksums_match() {
     }
 }
 
-/// Serves the files of a directory on loopback, and returns its URL.
-fn serve(directory: PathBuf) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+/// Builds a release in a directory and serves it. Returns its URL.
+pub(crate) fn publish(directory: PathBuf, listener: TcpListener) -> String {
     let url = format!("http://{}", listener.local_addr().unwrap());
+    xtask(&["dist", "--out", &directory.to_string_lossy(), "--url", &url]);
 
     thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
@@ -63,8 +63,7 @@ fn serve(directory: PathBuf) -> String {
 fn the_install_script_installs_only_an_intact_download() {
     let folder = tempfile::tempdir().unwrap();
     let (out, bin) = (folder.path().join("dist"), folder.path().join("bin"));
-    let url = serve(out.clone());
-    xtask(&["dist", "--out", &out.to_string_lossy(), "--url", &url]);
+    let url = publish(out.clone(), TcpListener::bind("127.0.0.1:0").unwrap());
 
     let mut install = Command::new("sh");
     install.args(["-c", &format!("curl -fsS {url}/install.sh | sh")]);
