@@ -215,13 +215,11 @@ $HTTP["url"] =~ "^/git/" {{
         Ok(fs::write(file, format!("{users}{user}:{password}\n"))?)
     }
 
-    /// Generates and authorizes a private key with a passphrase.
+    /// Generates and authorizes an ECDSA key with a passphrase.
     pub fn new_key(&self, passphrase: &str) -> Result<String> {
         let file = self.dir.join("locked");
         let mut keygen = Command::new("ssh-keygen");
-        run(keygen
-            .args(["-q", "-t", "ed25519", "-C", "locked", "-N", passphrase, "-f"])
-            .arg(&file))?;
+        run(keygen.args(["-q", "-t", "ecdsa", "-C", "locked", "-N", passphrase, "-f"]).arg(&file))?;
         self.let_in("locked")?;
         Ok(fs::read_to_string(file)?)
     }

@@ -207,3 +207,19 @@ impl Write for Channel {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each is a feature of the library, and a build without it still compiles.
+    #[test]
+    fn servers_without_chacha_or_curve25519_are_supported() {
+        let Preferred { kex, cipher, .. } = preferred(None);
+        let offered: Vec<&str> =
+            kex.iter().map(AsRef::as_ref).chain(cipher.iter().map(AsRef::as_ref)).collect();
+        for name in ["diffie-hellman-group14-sha256", "aes256-gcm@openssh.com", "aes128-ctr"] {
+            assert!(offered.contains(&name), "{name} is not in {offered:?}");
+        }
+    }
+}

@@ -132,6 +132,16 @@ fn errors_name_their_cause() {
 }
 
 #[test]
+fn an_ecdsa_key_with_a_passphrase_logs_in() {
+    with_servers(|server, repository, copies| {
+        repository.commit("First", &[("a.yaml", "1")]).unwrap();
+        let private_key = server.new_key("open sesame").unwrap().into();
+        let key = Credentials::Key { private_key, passphrase: Some("open sesame".into()) };
+        Repository::open(copies).unwrap().fetch(&source(&server.ssh(repository), key), "").unwrap();
+    });
+}
+
+#[test]
 fn a_server_with_another_key_is_not_trusted() {
     with_servers(|server, repository, copies| {
         repository.commit("First", &[("a.yaml", "1")]).unwrap();
