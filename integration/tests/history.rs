@@ -213,7 +213,7 @@ volumes: {rows: {}}";
 
     let docker = |words: &[&str]| assert!(lab.docker_cli().args(words).status().unwrap().success());
     docker(&["pause", &web]);
-    let paused = wait_status("docker unpause", 1);
+    let paused = wait_status("shop/web-1: paused since", 1);
     docker(&["unpause", &web]);
     paused?;
 

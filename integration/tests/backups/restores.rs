@@ -17,7 +17,7 @@ const REPLICA: &str = "shop/shop-files-1";
 /// row, and then runs `/data/script`.
 fn database(uploads: &str) -> String {
     let load = "echo half >/data/row; test ! -e /data/script || . /data/script; cat >/data/row";
-    files(&format!("mode: dump, dump: cat /data/row, load: '{load}'"))
+    files(&format!("mode: dump, dump: cat /data/row, load: '{load}', exclude: [/uploads]"))
         .replace("/data}]", &format!("/data}}, {{type: volume, name: {uploads}, mountPoint: /uploads}}]"))
         .replace("[sleep, '3600']", "[sh, -c, 'touch /uploads/index /up; exec sleep 3600']\n  readiness: [{command: [ls, /up]}]")
 }

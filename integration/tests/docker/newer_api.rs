@@ -49,7 +49,7 @@ fn newer_options_are_honoured_or_reported_whatever_the_engine() {
         (
             "create -e constraint:node==n1 --network name=n,driver-opt=com.docker.network.endpoint.ifname=lan0 busybox",
             false,
-            "ifname needs Docker 28, but node `n1` has docker 20",
+            "naming an interface requires Docker 28 or later (on n1)",
         ),
         ("run --rm -e constraint:node==n1 modern true", true, ""),
         ("run --rm -e constraint:node==n2 classic true", true, ""),

@@ -134,7 +134,7 @@ const CLOSED: &str = "table inet closed {
 ";
 
 #[test]
-fn a_blocked_port_is_reported_with_the_command_that_opens_it() {
+fn a_blocked_port_is_reported_with_its_remedy_until_it_is_open() {
     let Some(rig) = Rig::require(3) else { return };
     let file = rig[3].dir().join("closed.nft");
     std::fs::write(&file, CLOSED).unwrap();
@@ -146,11 +146,12 @@ fn a_blocked_port_is_reported_with_the_command_that_opens_it() {
         let all = status["problems"].as_array().into_iter().flatten();
         all.filter_map(|it| it.as_str()).map(str::to_owned).collect::<Vec<_>>()
     };
-    let command = wait("host 3 to say what keeps others out", LIMIT, || {
+    wait("host 3 to say what keeps others out", LIMIT, || {
         let all = problems(3);
         let about = all.iter().find(|it| it.contains("chain `inet closed from-outside`"));
-        let command = about.and_then(|it| it.split("with `").nth(1)?.split('`').next());
-        command.map(str::to_owned).ok_or_else(|| format!("{all:?}"))
+        // With systemd the remedy is a flag, and without it a setting.
+        let has_remedy = about.is_some_and(|it| it.replace('-', "_").contains("open_firewall"));
+        if has_remedy { Ok(()) } else { Err(format!("{all:?}")) }
     })
     .unwrap();
     // Ignore the exit code: it signals the problem that the test expects.
@@ -169,8 +170,8 @@ fn a_blocked_port_is_reported_with_the_command_that_opens_it() {
     }
     assert!(problems(1).iter().all(|it| !it.contains("firewall")), "{:?}", problems(1));
 
-    let output = rig[3].command("sh").args(["-c", &command]).output().unwrap();
-    assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+    let rule = "insert rule inet closed from-outside udp dport 51820 accept";
+    assert!(rig[3].command("nft").arg(rule).status().unwrap().success());
     for (from, to) in [(1, 3), (3, 1), (2, 3)] {
         let get = format!("timeout 2 wget -qO- http://cluster.shop-web-{to}.private/");
         assert!(eventually(&rig, from, &format!("shop-web-{from}"), &get).contains(MARKER));

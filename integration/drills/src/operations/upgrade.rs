@@ -29,5 +29,11 @@ fn run(step: &mut NodeStep) -> Result<()> {
         step.hosts.upgrade(host)?;
         step.hosts.wait_ready()?;
     }
-    step.hosts.restrict_workers()
+    step.hosts.restrict_workers()?;
+
+    // The workers of that release had the CA's key, so `status` asks for a new one.
+    if step.hosts.has_workers() {
+        step.hosts.operator.must("smrctl cert rotate-ca")?;
+    }
+    Ok(())
 }

@@ -49,7 +49,7 @@ fn the_manual_lists_the_current_differences_from_swarm() -> Result<()> {
 #[test]
 fn recorded_swarm_cases_give_the_same_results_on_a_cluster() -> Result<()> {
     // The recorded swarms have one node, and lists of nodes and global services show that.
-    let Some(rig) = Rig::require_on(&[DockerVersion::V28]) else { return Ok(()) };
+    let Some(rig) = Rig::require_on(&[DockerVersion::V28Classic]) else { return Ok(()) };
     let Some(_registry) = Registry::require(&rig[1], Some(REGISTRY_USER)) else {
         return Ok(());
     };
