@@ -14,7 +14,7 @@ use crate::{
     packages::{Selection, Source, WorkDir, download, make_merged_usr, unpack},
 };
 
-/// The first Debian suite whose compiler is new enough for the workspace.
+/// The first Debian suite whose compiler builds the workspace.
 const SUITE: &str = "forky";
 
 /// Starts the compiler with the loader and libraries of its own suite. `LD_LIBRARY_PATH` would also

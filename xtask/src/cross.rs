@@ -31,7 +31,7 @@ pub(crate) fn cargo(subcommand: &str) -> Result<Command> {
     let mut command = run::cargo();
     command.args([subcommand, "--target", ARM64.triple]);
     if !rust_library()?.join(ARM64.triple).join("lib").is_dir() {
-        command.env("RUSTC", smr_integration::arm_compiler(&say)?);
+        use_older_compiler(&mut command, &smr_integration::arm_compiler(&say)?, ARM64.triple);
     }
     command
         .env("RUSTFLAGS", STATIC)
@@ -44,6 +44,16 @@ pub(crate) fn cargo(subcommand: &str) -> Result<Command> {
         .env("CARGO_PROFILE_DEV_DEBUG", "0")
         .env("CARGO_PROFILE_DEV_STRIP", "symbols");
     Ok(command)
+}
+
+/// Makes cargo use the compiler of a distribution. Those lag behind the version that the workspace requires,
+/// and cargo would refuse them even for code that they can build.
+pub(crate) fn use_older_compiler(cargo: &mut Command, compiler: &Path, triple: &str) {
+    say(&format!(
+        "compiling with `{}`; if that is too old, run `rustup target add {triple}`",
+        compiler.display()
+    ));
+    cargo.env("RUSTC", compiler).arg("--ignore-rust-version");
 }
 
 /// Returns the linker arguments that select Rust's own `lld`. It is the default only on x86-64, and

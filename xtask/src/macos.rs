@@ -9,13 +9,13 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use crate::{
-    apt,
+    apt, cross,
     paths::target,
     run::{cargo, output, run, say, timed},
 };
 
 const TRIPLE: &str = "aarch64-apple-darwin";
-/// The oldest Rust that builds the workspace, and that conda-forge has for this target.
+/// A Rust that builds the client, and that conda-forge has for this target.
 const CONDA_RUST: &str = "1.96.0";
 
 /// Runs `cargo check` for `smrctl`, after installing the target's standard library.
@@ -29,7 +29,7 @@ pub(crate) fn check() -> Result<()> {
     // The build script of `ring` only compiles C, for which it needs the SDK. This replaces it.
     check.args(["--config", &format!("target.{TRIPLE}.{}.rustc-link-lib=[]", ring_library()?)]);
     if let Some(compiler) = other_compiler(&folder.join("toolchain"))? {
-        check.env("RUSTC", compiler);
+        cross::use_older_compiler(&mut check, &compiler, TRIPLE);
     }
     timed(&format!("checking smrctl for {TRIPLE}"), || run(&mut check))
 }
