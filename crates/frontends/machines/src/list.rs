@@ -20,7 +20,7 @@ use smr_wire::{NodeView, RaftRole};
 use crate::{
     env::{docker_host, engine_socket, renew_credentials},
     host::Host,
-    node_api::{Api, first_answer, is_node_of, saved_credentials},
+    node_api::{Api, api_address, first_answer, is_node_of, saved_credentials},
     power::was_powered_off,
     qemu,
     record::{Machine, Machines},
@@ -196,8 +196,7 @@ fn collect(settings: &Settings, needs_state: bool, timeout: Duration) -> Result<
                         // This computer may have no way to a restricted worker's API.
                         Some(machine) if is_node_of(machine, node) => {
                             if node.member.as_ref().is_some_and(|member| member.restricted) {
-                                let driver = machine.driver.clone();
-                                rows.insert(name.clone(), Row { driver, ..Row::of_node(node, &nodes) });
+                                rows.insert(name.clone(), worker_row(settings, machine, node, &nodes));
                                 awaited.remove(name);
                             }
                         }
@@ -221,6 +220,18 @@ fn collect(settings: &Settings, needs_state: bool, timeout: Duration) -> Result<
         }
     }
     Ok(rows.into_values().collect())
+}
+
+/// Describes a restricted worker without asking it. The cluster does not know the address of its API, so the row
+/// has the one that `machine env` prints.
+fn worker_row(settings: &Settings, machine: &Machine, node: &NodeView, nodes: &[NodeView]) -> Row {
+    let row = Row { driver: machine.driver.clone(), ..Row::of_node(node, nodes) };
+    let saved = Machines::open(settings).credentials(&machine.name).ok().flatten();
+    let address = saved.map(|it| it.api_url().to_owned()).or_else(|| api_address(machine));
+    match address {
+        Some(address) if row.state == "Running" => Row { url: docker_host(&address), ..row },
+        _ => row,
+    }
 }
 
 fn probe(settings: &Settings, machine: &Machine) -> Row {

@@ -78,8 +78,14 @@ fn the_swarm_tutorial_works_for_root_and_both_kinds_of_sudo() {
     let pages = "for n in 1 2 3; do curl -sS --max-time 5 http://10.77.0.$n:4000; done";
     laptop.until(pages, "hello\nhello\nhello");
 
-    laptop.until(&format!("eval $(smrctl machine env node2); {replicas}"), "5/5");
-    laptop.until(&format!("eval $(smrctl machine env node3); {replicas}"), "5/5");
+    // As in Swarm, a worker shows its own containers, and no services.
+    for name in ["node2", "node3"] {
+        let env = format!("eval $(smrctl machine env {name})");
+        laptop.until(&format!("{env}; {LIST}"), &running(name));
+        laptop.until(&format!("{env}; docker ps -q | head -n 1 | wc -l"), "1");
+        let (code, printed) = laptop.run(&format!("{env}; {replicas}"));
+        assert!(code != 0 && printed.contains("not a swarm manager"), "{printed}");
+    }
     let name = "eval $(smrctl machine env node2 --engine); docker info -f '{{.Name}}'";
     laptop.until(name, "vm2");
     laptop
