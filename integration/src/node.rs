@@ -65,9 +65,9 @@ fn built_binary(name: &str, variable: &str) -> Result<PathBuf> {
         return fs::canonicalize(&path).with_context(|| format!("{variable}={}", path.display()));
     }
     let own = std::env::current_exe()?;
+    // How deep a test's program lies below the binaries depends on the version of cargo.
     own.ancestors()
         .skip(1)
-        .take(2)
         .map(|folder| folder.join(name))
         .find(|path| path.is_file())
         .with_context(|| {

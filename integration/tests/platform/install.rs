@@ -13,8 +13,18 @@ const EXAMPLE: &str = "../examples/pack/definitions/hello.yaml";
 /// The `smrctl` command for a machine that has only Docker.
 const IN_CONTAINER: &str = "docker exec --interactive smr /smrctl";
 
-/// A form that the manuals of earlier releases show.
-const WITH_PUBLISHED_PORTS: &str = r"docker load --quiet --input smr-*-linux-amd64-image.tar
+/// A form that the manuals of earlier releases show. Such a node has no networks for Compose projects.
+const WITH_PUBLISHED_PORTS: &str = r#"cat > hello.yaml <<'END'
+kind: containers
+meta: {group: hello, name: web}
+spec:
+  image: busybox
+  args: [sh, -c, 'echo hello > /index.html; exec httpd -f -p 80 -h /']
+  stopSignal: SIGKILL
+  ports: [{container: "80", host: "8080"}]
+  readiness: [{name: answers, url: "http://localhost:80/"}]
+END
+docker load --quiet --input smr-*-linux-amd64-image.tar
 docker run --detach --name smr --restart unless-stopped \
   --publish 1443:1443 --publish 9212:9212 --publish 127.0.0.1:2379:2379 \
   --volume /var/run/docker.sock:/var/run/docker.sock --volume smr:/var/lib/smr --volume /run/smr:/run/smr \
@@ -22,7 +32,7 @@ docker run --detach --name smr --restart unless-stopped \
 docker exec smr /smr agent events --wait cluster_started --timeout 1m
 docker exec --interactive smr /smrctl apply - --wait < hello.yaml
 curl --silent http://127.0.0.1:8080
-";
+"#;
 
 /// Runs the commands of a section, then the example, using that section's way to call `smrctl`.
 fn answers(machine: &Machine, commands: &str, smrctl: &str) {
