@@ -15,12 +15,12 @@ use smr_cli_runtime::{
     settings::Settings,
 };
 use smr_model::Health;
-use smr_wire::{NodeView, RaftRole};
+use smr_wire::{ClusterStatus, NodeView, RaftRole};
 
 use crate::{
     env::{docker_host, engine_socket, renew_credentials},
     host::Host,
-    node_api::{Api, api_address, first_answer, is_node_of, saved_credentials},
+    node_api::{Api, api_address, first_answer, is_node_of, is_restricted, saved_credentials},
     power::was_powered_off,
     qemu,
     record::{Machine, Machines},
@@ -239,20 +239,22 @@ fn probe(settings: &Settings, machine: &Machine) -> Row {
     if qemu::is_virtual(machine) && !qemu::is_running(settings, machine) {
         return row("Stopped", String::new());
     }
-    let describe = |api: Api| {
+    let describe = |(api, status): (Api, ClusterStatus)| {
+        let url = docker_host(api.0.api_url());
+        // A restricted worker lists no nodes.
+        if is_restricted(&status) {
+            let docker = api.call(async |client| client.version().await)?.engine;
+            return Ok(Row { url, swarm: "worker", docker, ..row("Running", String::new()) });
+        }
         let nodes = api.nodes()?;
         let node = nodes.iter().find(|node| node.status.name == machine.name);
         let node = node.ok_or_else(|| Error::machine("the node has not reported yet", ""))?;
         // The node has just answered, so ignore the health that the leader last recorded for it.
         let seen = Row::of_node(&NodeView { health: None, ..node.clone() }, &nodes);
-        Ok::<_, Error>(Row {
-            driver: machine.driver.clone(),
-            url: docker_host(api.0.api_url()),
-            ..seen
-        })
+        Ok::<_, Error>(Row { driver: machine.driver.clone(), url, ..seen })
     };
     let saved = first_answer(saved_credentials(settings, machine), &machine.name);
-    if let Ok(row) = saved.and_then(|(api, _)| describe(api)) {
+    if let Ok(row) = saved.and_then(describe) {
         return row;
     }
     // Disable password prompts: `machine ls` probes several machines in parallel.
@@ -272,7 +274,7 @@ fn probe(settings: &Settings, machine: &Machine) -> Row {
             format!("no valid certificate; run `smrctl machine env {}`", machine.name),
         );
     }
-    let found = renew_credentials(settings, &host).and_then(|(api, _)| describe(api));
+    let found = renew_credentials(settings, &host).and_then(describe);
     found.unwrap_or_else(|err| row("Running", err.to_string()))
 }
 

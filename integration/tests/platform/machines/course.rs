@@ -69,6 +69,8 @@ fn the_swarm_tutorial_works_for_root_and_both_kinds_of_sudo() {
 
     let env = "eval $(smrctl machine env node1)";
     laptop.until(&format!("{env}; {LIST}"), &running("node1"));
+    let roles = "smrctl machine ls | awk '/^node/ { print $6, substr($7, 1, 1), NF }'";
+    laptop.until(roles, "leader v 7\nworker v 7\nworker v 7");
     laptop.write("docker-compose.yml", STACK);
     laptop.ok(&format!("{env}; docker stack deploy -c docker-compose.yml getstartedlab"));
     let replicas = "docker service ls --format '{{.Replicas}}'";

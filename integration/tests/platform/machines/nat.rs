@@ -34,6 +34,8 @@ fn a_restricted_worker_is_drained_started_and_removed_through_a_manager() {
     let is_drained = || laptop.ok("smrctl node inspect home -o json").contains("\"drain\"");
 
     assert_eq!(laptop.ok("smrctl machine ls -q --filter state=running"), "a\nhome\n");
+    let worker = laptop.ok("smrctl machine ls --filter swarm=worker");
+    assert!(worker.contains("home") && worker.contains("tcp://"), "{worker}");
     laptop.ok("smrctl machine stop home");
     assert!(is_drained());
     laptop.ok("smrctl machine start home");
