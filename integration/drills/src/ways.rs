@@ -122,9 +122,9 @@ impl Project {
             Way::Definitions => format!("smrctl remove {name}/app.yaml {WAIT}"),
             Way::Compose => format!("smrctl remove {name}/compose.yaml {WAIT}"),
             Way::GitOps => format!("smrctl remove gitops/{name}/main --yes {WAIT}"),
-            // The client's own wait counts a stopped task again in each poll, and so can end early.
+            // The client's own wait counts a stopped task again in each poll, and so can end early or never.
             Way::Stack => format!(
-                "docker stack rm --detach=false {name} && while docker stack ps -q {name} >/dev/null 2>&1; do sleep 0.2; done"
+                "docker stack rm {name} && while docker stack ps -q {name} >/dev/null 2>&1; do sleep 0.2; done"
             ),
             Way::ComposeUp => format!("docker compose -f {name}/compose.yaml down"),
             Way::Run => {
