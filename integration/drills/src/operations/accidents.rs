@@ -61,7 +61,9 @@ fn wipe(drill: &mut Drill, target: Target) -> Result<()> {
 
 fn fail_over(drill: &Drill, target: Target) -> Result<()> {
     let name = name(drill, target);
-    drill.must(&format!("! smrctl job run {name}/volume.standby --wait && smrctl volume failover {name} --yes --wait"))
+    drill.must(&format!("! smrctl job run {name}/volume.standby --wait && smrctl volume failover {name} --yes --wait"))?;
+    // A copy that has lost its files is never set aside. With two nodes, it leaves no place for a new standby.
+    discard_old_copies(drill.operator)
 }
 
 /// Damages the volume of a stopped database, starts it, and recovers once smr has noticed.

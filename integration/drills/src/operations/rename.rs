@@ -25,17 +25,24 @@ fn run(drill: &mut Drill, target: Target) -> Result<()> {
     // The services that depend on it change too.
     drill.projects[target.project].services.iter_mut().for_each(|it| it.previous = None);
     let (project, service) = drill.both(target);
-    if service.application.storage == Storage::ImageVolume {
+    let loses_data = service.application.storage == Storage::ImageVolume;
+    if loses_data {
         drill.give_up_data(project, service);
     }
     // A command that was interrupted may have done its work.
+    let remove =
+        format!("smrctl remove {object} || smrctl get {object} 2>&1 | grep -q 'not found'");
     match project.way {
         Way::Run => {
             return drill.must(&format!("docker rename {old} {new} || docker inspect -f '' {new}"));
         }
-        Way::Definitions => drill.must(&format!(
-            "smrctl remove {object} || smrctl get {object} 2>&1 | grep -q 'not found'"
-        ))?,
+        Way::Definitions => drill.must(&remove)?,
+        // The rename is refused until the old service is removed. Before the commit, a sync would recreate that.
+        Way::Compose | Way::GitOps if loses_data => {
+            drill.prepare(target.project)?;
+            drill.operator.run(&drill.project(target).deploy_line())?;
+            drill.must(&remove)?;
+        }
         _ => {}
     }
     drill.deploy(target.project)
