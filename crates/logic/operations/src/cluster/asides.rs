@@ -275,6 +275,18 @@ impl Plan<'_> {
         Ok(())
     }
 
+    /// Returns whether a diverged copy is never set aside. Disputed or suspect data has a problem of its own.
+    fn waits_for_user(&self, stored: &StoredCopy) -> Result<bool> {
+        let Some(placed) = unless_refused(self.set_for_standby(&stored.first))?.flatten() else {
+            return Ok(false);
+        };
+        let is_settled = !self.row_exists(&COPIES.key((placed.first(), placed.node)))?
+            && self.data_of(&placed)?.iter().all(|(_, data)| data.suspect_since().is_none());
+        let is_this = |it: &StoredCopy| (&it.first, it.node) == (&stored.first, stored.node);
+
+        Ok(is_settled && !self.outdated_copies(&placed)?.iter().any(is_this))
+    }
+
     /// Lists the data that has no standby, because its diverged copies cannot be set aside.
     pub(crate) fn blocked_standbys(&self) -> Result<Vec<DataProblem>> {
         let (asides, mut problems) = (self.asides()?, Vec::new());
@@ -293,6 +305,13 @@ impl Plan<'_> {
                     kept.len(),
                     discard(&kept[0].name)
                 ),
+                None if self.waits_for_user(stored)? => {
+                    let cause = match copy.as_of {
+                        None => "it had lost its files, which may return",
+                        Some(_) => "it may be better than the present data",
+                    };
+                    format!("{cause}. If nothing in that copy is needed: {}", discard(source))
+                }
                 _ => continue,
             };
             let mut is_reachable = true;

@@ -1,7 +1,7 @@
 //! A failover or a move does not use up a standby.
 
 use smr_keyspace::NODES;
-use smr_model::{AsideCopy, GoDuration};
+use smr_model::{AsideCopy, FileSample, GoDuration, VolumeContents};
 
 use super::*;
 use crate::{AsideTask, StoredAside};
@@ -130,6 +130,28 @@ fn a_copy_that_may_be_newer_than_the_data_stays_ready_to_be_placed() {
 
     keyspace.lead();
     assert!(keyspace.pending().is_none());
+    let advice = "may be better than the present data. If nothing in that copy is needed: `smrctl volume discard data-1 n2`";
+    assert!(keyspace.problems().ends_with(advice), "{}", keyspace.problems());
+}
+
+#[test]
+fn a_copy_that_has_lost_its_files_is_named_until_a_user_discards_it() {
+    let mut keyspace = with_standby();
+    for contents in [VolumeContents::Files(FileSample::default()), VolumeContents::Missing] {
+        keyspace.plan(|plan| plan.judge_start(&db(1), "data-1", contents, plan.now).unwrap());
+    }
+    keyspace.second += 10;
+    keyspace.plan(|plan| plan.fail_over(&db(1)).unwrap());
+    keyspace.check_standby(None);
+    keyspace.follow_data();
+    keyspace.lead();
+
+    assert_eq!(keyspace.states(), [(1, CopyState::Diverged)]);
+    let advice = "had lost its files, which may return. If nothing in that copy is needed: `smrctl volume discard data-1 n1`";
+    assert!(keyspace.problems().ends_with(advice), "{}", keyspace.problems());
+
+    keyspace.plan(|plan| plan.discard_copy("data-1", 1).unwrap());
+    assert_eq!(keyspace.problems(), "");
 }
 
 #[test]
