@@ -40,7 +40,7 @@ fn run(drill: &mut Drill, target: Target) -> Result<()> {
         // The rename is refused until the old service is removed. Before the commit, a sync would recreate that.
         Way::Compose | Way::GitOps if loses_data => {
             drill.prepare(target.project)?;
-            drill.operator.run(&drill.project(target).deploy_line())?;
+            drill.must(&format!("! ({})", drill.project(target).deploy_line()))?;
             drill.must(&remove)?;
         }
         _ => {}
