@@ -99,6 +99,8 @@ const FOUND: &[&str] = &[
     "two-servers laptop shared-network no-update no-replicas shop=compose:web; unhealthy-release shop/web; reboot n1",
     // A drain waited for the failed replica on another node.
     "no-update shop=compose:web; unhealthy-release shop/web; drain n2",
+    // A rollback was undone, because a drain took it to a node that had yet to create its network.
+    "two-servers shared-network shop=stack:worker; rollback shop/worker; drain n1",
 ];
 
 /// Returns generated sequences that need no binary of a release.

@@ -30,20 +30,19 @@ impl Controller {
         for (index, (assignment, _)) in &object.assignments {
             let can_start = |node| self.nodes.is_reachable(node) && !self.nodes.is_drained(node);
             let status = object.assigned_status(*index).map(|it| &it.rollout);
-            // Waiting for a release that has failed would only delay the drain.
-            let has_failed = object.rollout.as_ref().is_some_and(|(it, _)| {
-                let is_stuck = match it.state {
-                    RolloutState::Paused => it.failed.contains(index),
-                    RolloutState::Updating => {
-                        assignment.node.is_some_and(|it| object.cannot_start(*index, it))
-                    }
-                    _ => false,
-                };
-                is_stuck && it.to == assignment.generation
-            });
-            let is_settled =
-                has_failed || status.is_some_and(|it| it.ready || it.state.is_inactive());
             let deadline = assignment.since.checked_add(patience).unwrap_or(Timestamp::MAX);
+
+            // Waiting for a release that has failed would only delay the drain.
+            let rollout = object.rollout.as_ref().filter(|(it, _)| it.to == assignment.generation);
+            let is_failing = assignment.node.is_some_and(|it| object.cannot_start(*index, it));
+            let failed_at = rollout.and_then(|(it, _)| match it.state {
+                RolloutState::Paused if it.failed.contains(index) => Some(now),
+                RolloutState::Updating if is_failing => Some(status?.stuck_at()),
+                _ => None,
+            });
+            let deadline = failed_at.map_or(deadline, |it| it.min(deadline));
+
+            let is_settled = status.is_some_and(|it| it.ready || it.state.is_inactive());
             if assignment.node.is_some_and(can_start) && !is_settled && deadline > now {
                 deadlines.push(deadline);
             }

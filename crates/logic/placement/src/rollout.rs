@@ -27,6 +27,7 @@ use smr_model::{
     is_in_place_change, is_scale_only, spec::FailureAction, spec::UpdatePolicy,
 };
 
+use crate::start_failures::FIRST_TIMEOUT;
 use judge::{Verdict, judge};
 
 /// The rollout-related state of one `containers` object.
@@ -150,6 +151,12 @@ pub(crate) struct RolloutReplicaStatus {
 }
 
 impl RolloutReplicaStatus {
+    /// Returns from when it counts against a release that its node cannot start the replica. Every replica is
+    /// pending for a moment on a node that has yet to create the project's networks.
+    pub(crate) fn stuck_at(&self) -> Timestamp {
+        if self.state == ReplicaState::Pending { self.since + FIRST_TIMEOUT } else { self.since }
+    }
+
     /// Returns whether the replica has finished or was stopped, and so will not become ready.
     fn has_ended(&self) -> bool {
         matches!(

@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use smr_model::ServiceKey;
 
 /// How long the first node may fail. That covers several of its attempts.
-const FIRST_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
+pub(crate) const FIRST_TIMEOUT: SignedDuration = SignedDuration::from_secs(15);
 /// How often the timeout doubles.
 const MAX_DOUBLINGS: u32 = 5;
 

@@ -66,7 +66,8 @@ pub(super) fn judge(
     }
     // Waiting for an image costs nothing only while the previous container serves.
     let is_stranded = replica.cannot_start && replica.is_displaced(changed);
-    if (status.state.is_failed_attempt() || is_stranded)
+    let stuck_at = is_stranded.then(|| status.stuck_at());
+    if (status.state.is_failed_attempt() || stuck_at.is_some_and(|it| it <= now))
         && status.since >= start
         && status.since <= end
     {
@@ -75,7 +76,8 @@ pub(super) fn judge(
         return Verdict::Failed(format!("is {state}{reason}"));
     }
     if now < deadline {
-        Verdict::Waiting(Some(deadline))
+        let stuck_at = stuck_at.filter(|it| now < *it);
+        Verdict::Waiting(Some(stuck_at.map_or(deadline, |it| it.min(deadline))))
     } else if status.since <= deadline || status.state.needs_attention() {
         // A replica that is being retried keeps changing state, even after the deadline.
         timed_out()

@@ -86,6 +86,32 @@ fn replicas_return_one_at_a_time() {
 }
 
 #[test]
+fn a_node_that_still_creates_a_network_neither_fails_a_release_nor_hurries_a_drain() {
+    let mut cluster = running(2, 4, "");
+    cluster.define("web", 2, "  replicas: 4\n  placement: {strategy: spread}\n  envs: [V=2]\n");
+    cluster.settle();
+    cluster.report(1, 1, 2, ReplicaState::Running);
+    cluster.now += Duration::from_secs(1);
+    cluster.set(1, Availability::Drain);
+    cluster.settle();
+
+    let mut status = ReplicaStatus::new(web(1), "n2", 2, cluster.now);
+    (status.generation, status.state) = (2, ReplicaState::Pending);
+    status.reason = Some(smr_model::Reason::new(ReasonCode::MissingObject, "no network yet"));
+    cluster.put(STATUSES.path((&web(1), 2)), &status);
+
+    for seconds in [0, 14] {
+        cluster.now += Duration::from_secs(seconds);
+        cluster.settle();
+        assert_eq!([cluster.place(1), cluster.place(3)], [(Some(2), 2), (Some(1), 1)]);
+    }
+
+    cluster.now += Duration::from_secs(1);
+    cluster.settle();
+    assert_eq!(cluster.place(1), (Some(2), 1), "a network that stays missing fails the release");
+}
+
+#[test]
 fn data_stays_assigned_through_a_shutdown_and_runs_until_the_moves_to_standbys_have_ended() {
     let mut cluster = Cluster::new(2);
     cluster.define("web", 1, SHARED);
