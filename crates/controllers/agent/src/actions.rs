@@ -232,6 +232,23 @@ impl Executor {
         &self,
         key: &ReplicaKey,
         role: smr_engine::Role,
+        spec: EngineSpec,
+        hash: String,
+        generation: u64,
+        service: &str,
+    ) -> Result<ObservedContainer, ActionError> {
+        self.wait_for_resolver(key, &spec).await?;
+        self.images.fetch_large_files(key, &spec).await?;
+        let _turn = acquire_permit(&self.operations).await?;
+
+        let creation = self.create_in_turn(key, role, spec, hash, generation, service);
+        smr_engine::inspecting_images_once(Box::pin(creation)).await
+    }
+
+    async fn create_in_turn(
+        &self,
+        key: &ReplicaKey,
+        role: smr_engine::Role,
         mut spec: EngineSpec,
         hash: String,
         generation: u64,
@@ -239,10 +256,6 @@ impl Executor {
     ) -> Result<ObservedContainer, ActionError> {
         let engine = self.engine.as_ref();
         let failed = |error| action_error(&error);
-        self.wait_for_resolver(key, &spec).await?;
-        self.images.fetch_large_files(key, &spec).await?;
-        let _turn = acquire_permit(&self.operations).await?;
-
         let owner = engine.owner();
         let ownership = Ownership {
             cluster: owner.cluster.clone(),

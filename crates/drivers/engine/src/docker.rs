@@ -36,6 +36,7 @@ mod relay_body;
 mod secret_files;
 mod secrets;
 mod seed_owner;
+mod shared_lookups;
 mod socket;
 mod sysctls;
 mod transfer;
@@ -60,6 +61,7 @@ use smr_model::{ContainerFile, EngineSpec, RegistryAuth, SecretFile};
 pub use cluster_socket::{SocketOwner, SocketProvider};
 pub use node_container::{NodeContainer, NodeContainerRequest, NodeContainerState, container_of};
 pub use secret_files::is_in_memory;
+pub use shared_lookups::inspecting_images_once;
 
 use self::{
     caches::{CachedInspection, FileVolumes, LayerCache},

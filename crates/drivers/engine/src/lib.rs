@@ -18,7 +18,7 @@ mod types;
 
 pub use docker::{
     DockerEngine, NodeContainer, NodeContainerRequest, NodeContainerState, SocketOwner,
-    SocketProvider, container_of, is_in_memory,
+    SocketProvider, container_of, inspecting_images_once, is_in_memory,
 };
 pub use engine::{ContainerEngine, ExecControl, ExecSession, RelayBody};
 pub use error::{Conflict, Error, ErrorClass, PullFailure};

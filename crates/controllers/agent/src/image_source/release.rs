@@ -99,12 +99,15 @@ impl ImageSource {
         replica: &ReplicaKey,
         image: &str,
     ) -> Result<bool, ActionError> {
-        let reference = match self.release_image(replica, None, image).await {
-            Err(error) if error.kind == ActionErrorKind::ImageMissing => return Ok(false),
-            reference => reference?,
-        };
-        let name = local_name(&*self.engine, &reference).await;
-        Ok(name.map_err(|error| action_error(&error))?.is_some())
+        smr_engine::inspecting_images_once(Box::pin(async {
+            let reference = match self.release_image(replica, None, image).await {
+                Err(error) if error.kind == ActionErrorKind::ImageMissing => return Ok(false),
+                reference => reference?,
+            };
+            let name = local_name(&*self.engine, &reference).await;
+            Ok(name.map_err(|error| action_error(&error))?.is_some())
+        }))
+        .await
     }
 
     /// Fetches the image that a replica needs onto this node.

@@ -8,7 +8,9 @@ use std::{
     time::Duration,
 };
 
-use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker, errors::Error as ApiError};
+use bollard::{
+    API_DEFAULT_VERSION, BollardRequest, Docker, errors::Error as ApiError, models::ImageInspect,
+};
 use futures_util::TryFutureExt;
 use http::{HeaderValue, Uri};
 use hyper_util::{
@@ -22,6 +24,7 @@ use tokio::net::UnixStream;
 
 use super::{
     failure::{OperationContext, classify, is_version_mismatch},
+    shared_lookups::SharedLookups,
     socket::SocketActivationGuard,
 };
 use crate::error::Error;
@@ -134,12 +137,14 @@ pub(super) struct Connection {
     pub(super) limits: Limits,
     api: RwLock<Option<Arc<Api>>>,
     pub(super) activation_guard: Arc<SocketActivationGuard>,
+    pub(super) image_lookups: SharedLookups<ImageInspect>,
 }
 
 impl Connection {
     pub(super) fn new(endpoint: Endpoint) -> Self {
         let (limits, guard) = (Limits::default(), Arc::default());
-        Self { endpoint, limits, api: RwLock::new(None), activation_guard: guard }
+        let image_lookups = SharedLookups::default();
+        Self { endpoint, limits, api: RwLock::new(None), activation_guard: guard, image_lookups }
     }
 
     /// Returns the pool, negotiating one if needed. Callers negotiate concurrently, because

@@ -52,14 +52,20 @@ impl Connection {
         let inspect = |api: Arc<Api>| async move {
             api.docker.inspect_image(reference, None::<InspectImageOptions>).await
         };
-        match self.try_call(&context, self.limits.read, inspect).await? {
-            Ok(image) => Ok(Some(image)),
-            Err(error) if is_status(&error, 404) => Ok(None),
-            Err(ApiError::JsonDataError { message, .. }) => {
-                Err(context.other(format!("{INCOMPLETE_INSPECTION} ({message})")))
+        let limit = self.limits.read;
+        let request = async {
+            match self.try_call(&context, limit, inspect).await? {
+                Ok(image) => Ok(Some(image)),
+                Err(error) if is_status(&error, 404) => Ok(None),
+                Err(ApiError::JsonDataError { message, .. }) => {
+                    Err(context.other(format!("{INCOMPLETE_INSPECTION} ({message})")))
+                }
+                Err(error) => Err(classify(&self.endpoint, &context, error)),
             }
-            Err(error) => Err(classify(&self.endpoint, &context, error)),
-        }
+        };
+
+        let answer = self.image_lookups.get(reference, limit, Box::pin(request)).await;
+        answer.map_err(|_| context.timeout(limit))?
     }
 
     /// Returns the configuration of an image that must be present.
